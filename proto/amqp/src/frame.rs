@@ -5,8 +5,9 @@ use std::ops::Range;
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::error::{ErrorKind, FrameError};
-use crate::generated::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_HEARTBEAT, FRAME_METHOD, Method};
-use crate::properties::ContentHeader;
+use crate::generated::{FRAME_BODY, FRAME_END, FRAME_HEADER, FRAME_HEARTBEAT, FRAME_METHOD, Method, basic};
+use crate::method::{Arguments, MethodId};
+use crate::properties::{BASIC, ContentHeader};
 use crate::wire::Cursor;
 
 /// Bytes of a frame besides the payload: type, channel and length before it, [`FRAME_END`] after
@@ -65,6 +66,26 @@ pub enum Payload {
     Body(Bytes),
     /// Nothing; the frame only shows that the peer is alive.
     Heartbeat,
+}
+
+/// `basic.publish` with its content.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WholePublish {
+    /// The method, with exchange and routing key.
+    pub method: basic::Publish,
+    /// Property flags and list as received.
+    pub properties: Bytes,
+    /// The complete body.
+    pub body: Bytes,
+}
+
+impl WholePublish {
+    /// The three frames that [`FrameReader::next_publish`] has combined.
+    pub fn into_payloads(self) -> [Payload; 3] {
+        let Self { method, properties, body } = self;
+        let header = ContentHeader { class: BASIC, body_size: body.len() as u64, properties };
+        [Payload::Method(method.into()), Payload::Header(header), Payload::Body(body)]
+    }
 }
 
 /// Removes the first frame from `input`; `None` if more bytes are needed.
@@ -180,6 +201,9 @@ impl FrameReader {
             let max = (std::mem::take(&mut self.largest) * LARGE_FRAMES).clamp(MAX_CAPACITY, MAX_CAPACITY_FOR_LARGE);
             self.reserved = (self.reserved * 8).clamp(MIN_CAPACITY, max);
             self.buffer.reserve(self.reserved);
+        } else if self.buffer.is_empty() {
+            // If no frame is in use any more, the next read reuses the memory that is in the CPU cache.
+            let _ = self.buffer.try_reclaim(self.reserved);
         }
         &mut self.buffer
     }
@@ -205,16 +229,7 @@ impl FrameReader {
     /// See [`FrameError`]. All frames before the bad one have been returned.
     #[inline]
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
-        if self.at == self.whole.len() {
-            // Released first, so that the buffer can be reused.
-            self.whole = Bytes::new();
-            self.at = 0;
-            let size = self.whole_frames()?;
-            if size == 0 {
-                return Ok(None);
-            }
-            self.whole = self.buffer.split_to(size).freeze();
-        }
+        self.refill()?;
         // Checked again, as the limit may have been lowered since.
         let rest = self.whole.get(self.at..).unwrap_or_default();
         let Some(size) = complete(rest, self.frame_max)? else {
@@ -224,6 +239,56 @@ impl FrameReader {
         self.at += size;
         self.largest = self.largest.max(size);
         decode(&self.whole, begin..self.at).map(Some)
+    }
+
+    /// Takes the next three frames together if they are a valid publish with one body frame, and returns it with its channel,
+    /// which is not 0. Otherwise it takes nothing: continue with [`Self::next_frame`], which also reports any error.
+    #[inline]
+    pub fn next_publish(&mut self) -> Option<(u16, WholePublish)> {
+        self.refill().ok()?;
+        let (channel, mut method, header_at) = self.frame_at(self.at, FRAME_METHOD)?;
+        if channel == 0 || (MethodId { class: method.u16().ok()?, method: method.u16().ok()? }) != basic::Publish::ID {
+            return None;
+        }
+        let (header_channel, mut header, body_at) = self.frame_at(header_at, FRAME_HEADER)?;
+        let (body_channel, mut body, end) = self.frame_at(body_at, FRAME_BODY)?;
+        let ContentHeader { class, body_size, properties } = ContentHeader::read(&mut header).ok()?;
+        let is_whole = body_size > 0 && body_size == body.remaining() as u64;
+        if !is_whole || (header_channel, body_channel, class) != (channel, channel, BASIC) {
+            return None;
+        }
+        let publish = WholePublish { method: basic::Publish::decode(&mut method).ok()?, properties, body: body.rest() };
+        method.finish().ok()?;
+        (self.at, self.largest) = (end, self.largest.max(end - body_at));
+        Some((channel, publish))
+    }
+
+    /// The channel, payload and end of the frame at this position of `whole`, if it has this type and is within the limit.
+    #[inline]
+    fn frame_at(&self, begin: usize, kind: u8) -> Option<(u16, Cursor<'_>, usize)> {
+        let &[found, high, low, a, b, c, d] = self.whole.get(begin..)?.first_chunk::<FRAME_HEAD>()?;
+        let size = u32::from_be_bytes([a, b, c, d]) as usize + FRAME_OVERHEAD;
+        let payload = Cursor::within(&self.whole, begin + FRAME_HEAD..begin + size - 1);
+        (found == kind && size <= self.frame_max as usize).then_some((
+            u16::from_be_bytes([high, low]),
+            payload,
+            begin + size,
+        ))
+    }
+
+    /// Moves the buffer's complete frames to `whole`, once all earlier frames have been returned.
+    #[inline]
+    fn refill(&mut self) -> Result<(), FrameError> {
+        if self.at == self.whole.len() {
+            // Released first, so that the buffer can be reused.
+            (self.whole, self.at) = (Bytes::new(), 0);
+            if !self.buffer.is_empty()
+                && let size @ 1.. = self.whole_frames()?
+            {
+                self.whole = self.buffer.split_to(size).freeze();
+            }
+        }
+        Ok(())
     }
 
     /// How many bytes of the buffer are complete frames. An error after the first of them is

@@ -23,7 +23,7 @@ pub mod uri;
 
 pub use error::{ErrorKind, FrameError};
 pub use frame::{
-    BadProtocolHeader, FRAME_OVERHEAD, Frame, FrameReader, PROTOCOL_HEADER, Payload, decode_frame,
+    BadProtocolHeader, FRAME_OVERHEAD, Frame, FrameReader, PROTOCOL_HEADER, Payload, WholePublish, decode_frame,
     decode_protocol_header,
 };
 pub use generated::{

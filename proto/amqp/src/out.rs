@@ -190,22 +190,22 @@ fn max_body_size(frame_max: u32) -> usize {
 
 #[inline]
 fn frame_head(to: &mut BytesMut, kind: u8, channel: u16, size: usize) {
-    to.put_u8(kind);
-    to.put_u16(channel);
-    to.put_u32(u32::try_from(size).unwrap_or(u32::MAX));
+    let ([high, low], [a, b, c, d]) = (channel.to_be_bytes(), u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes());
+    to.extend_from_slice(&[kind, high, low, a, b, c, d]);
 }
 
 #[inline]
 fn put_id(to: &mut BytesMut, id: MethodId) {
-    to.put_u16(id.class);
-    to.put_u16(id.method);
+    to.put_u32(u32::from(id.class) << 16 | u32::from(id.method));
 }
 
 impl Buf for OutBuffer {
+    #[inline]
     fn remaining(&self) -> usize {
         self.buffer.remaining()
     }
 
+    #[inline]
     fn chunk(&self) -> &[u8] {
         self.buffer.chunk()
     }

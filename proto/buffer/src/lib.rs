@@ -1,5 +1,5 @@
 //! The output buffer of protocol encoders. Large payloads stay in their own buffers, and reach the socket by vectored
-//! writes. Encoders also get their checksum here.
+//! writes. Encoders also get their checksums here.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -15,6 +15,15 @@ pub const SHARE_FROM: usize = 16 << 10;
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
+}
+
+/// The CRC-32 (as in gzip) of the concatenated parts. Like [`crc32c`], it must be compiled here, so it is not generic.
+#[inline(never)]
+#[must_use]
+pub fn crc32(parts: &mut dyn Iterator<Item = &[u8]>) -> u32 {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32IsoHdlc);
+    parts.for_each(|part| digest.update(part));
+    digest.finalize() as u32
 }
 
 /// Bytes that wait to be written. It is a [`Buf`], so `write_buf` uses vectored writes.
@@ -90,7 +99,8 @@ impl Buf for WriteBuffer {
             }
             self.chunks.pop_front();
         }
-        self.tail.advance(count);
+        // Clearing lets the next output reuse the memory that is in the CPU cache.
+        if count == self.tail.len() { self.tail.clear() } else { self.tail.advance(count) }
     }
 }
 

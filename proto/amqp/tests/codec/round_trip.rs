@@ -188,3 +188,48 @@ proptest! {
         prop_assert_eq!(last, Some(Payload::Method(basic::Nack { delivery_tag: 6, multiple: false, requeue: true }.into())));
     }
 }
+
+#[test]
+fn whole_publishes_equal_their_frames_whichever_byte_is_damaged() {
+    let mut out = OutBuffer::new();
+    let publish = basic::Publish { routing_key: ShortStr::from_static("orders"), ..Default::default() };
+    for size in [1, 0, 50, 20] {
+        out.publish(1, &publish, &Bytes::from_static(&[0, 0]), &vec![7; size].into(), 40);
+    }
+    let read = |bytes: &[u8], cut: usize, combines: bool| {
+        let (mut reader, mut frames, mut combined) = (FrameReader::new(40), Vec::new(), 0);
+        for part in bytes.chunks(cut) {
+            reader.buffer().put_slice(part);
+            while frames.last().is_none_or(Result::is_ok) {
+                while combines && let Some((channel, publish)) = reader.next_publish() {
+                    frames.extend(publish.into_payloads().map(|payload| Ok(Frame { channel, payload })));
+                    combined += 1;
+                }
+                let Some(frame) = reader.next_frame().transpose() else { break };
+                frames.push(frame);
+            }
+        }
+        (frames, combined)
+    };
+    let intact = drain(out);
+    assert_eq!(read(&intact, usize::MAX, true).1, 2);
+    for at in 0..intact.len() {
+        assert_eq!(read(&intact, at + 1, true).0, read(&intact, at + 1, false).0);
+        for bit in 0..8 {
+            let mut damaged = intact.clone();
+            damaged[at] ^= 1 << bit;
+            assert_eq!(read(&damaged, usize::MAX, true).0, read(&damaged, usize::MAX, false).0);
+        }
+    }
+}
+
+#[test]
+fn the_read_buffer_is_reused_once_its_frames_are_dropped() {
+    let mut reader = FrameReader::new(0);
+    let begin = reader.buffer().as_ptr();
+    reader.buffer().put_slice(&support::frame(warren_amqp::FRAME_BODY, 1, b"a body"));
+    let frames = [reader.next_frame(), reader.next_frame()];
+    assert_ne!(reader.buffer().as_ptr(), begin);
+    drop(frames);
+    assert_eq!(reader.buffer().as_ptr(), begin);
+}

@@ -1,7 +1,7 @@
 //! Assembles commands from frames. A publish consists of a method, a header, and as many body frames as it needs.
 
 use bytes::{Bytes, BytesMut};
-use warren_amqp::{Arguments as _, BASIC, ContentHeader, Method, Payload, basic};
+use warren_amqp::{Arguments as _, BASIC, ContentHeader, Method, Payload, WholePublish, basic};
 use warren_broker::operations::OperationError;
 
 use crate::fault::Fault;
@@ -12,7 +12,7 @@ pub(super) enum Command {
     /// A method without content.
     Method(Method),
     /// A complete publish.
-    Publish(Publish),
+    Publish(WholePublish),
 }
 
 impl Command {
@@ -24,17 +24,6 @@ impl Command {
                 Self::Publish(publish) => publish.properties.len() + publish.body.len(),
             }
     }
-}
-
-/// `basic.publish` with its content.
-#[derive(Clone, Debug)]
-pub(super) struct Publish {
-    /// The method, with exchange and routing key.
-    pub(super) method: basic::Publish,
-    /// Property flags and list as received.
-    pub(super) properties: Bytes,
-    /// The complete body.
-    pub(super) body: Bytes,
 }
 
 /// RabbitMQ's text, which it also uses if the body is longer than the header says.
@@ -110,7 +99,7 @@ impl Incoming {
         OperationError::check_size("message", body_size, max_size)
             .map_err(|error| Fault::from(error).in_method(basic::Publish::ID))?;
         if body_size == 0 {
-            return Ok(Some(Command::Publish(Publish { method, properties, body: Bytes::new() })));
+            return Ok(Some(Command::Publish(WholePublish { method, properties, body: Bytes::new() })));
         }
         *self = Self::Body(Box::new(Partial { method, properties, body: BytesMut::new(), missing: body_size }));
         Ok(None)
@@ -134,7 +123,7 @@ impl Incoming {
         }
         let Partial { method, properties, body, .. } = *partial;
         let body = if is_whole { part } else { body.freeze() };
-        Ok(Some(Command::Publish(Publish { method, properties, body })))
+        Ok(Some(Command::Publish(WholePublish { method, properties, body })))
     }
 }
 

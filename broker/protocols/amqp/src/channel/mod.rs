@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use warren_amqp::{Arguments as _, MethodId, Payload, basic};
+use warren_amqp::{Arguments as _, MethodId, Payload, WholePublish, basic};
 use warren_broker::delivery::direct::Reply as DirectReply;
 use warren_catalog::DeprecatedFeature;
 use warren_client_layer::channel::{self as shared, Publish};
@@ -92,6 +92,20 @@ impl Channel {
         Ok(())
     }
 
+    /// Whether the publish needs none of the handling in [`Self::on_frame`]: it is in sequence and within the size limit, and
+    /// will be neither deferred nor repeated.
+    pub(crate) fn is_ready_for(&self, ctx: &Context, publish: &WholePublish) -> bool {
+        matches!(self.incoming, Incoming::Method)
+            && publish.body.len() as u64 <= ctx.settings().max_message_size
+            && !self.inner.is_waiting()
+            && !ctx.may_repeat()
+    }
+
+    /// Executes a publish immediately. See [`Self::is_ready_for`].
+    pub(crate) fn publish(&mut self, ctx: &mut Context, out: &mut Output, publish: WholePublish) -> Result<(), Fault> {
+        self.call(ctx, out).publish(publish).map_err(|fault| fault.in_method(basic::Publish::ID))
+    }
+
     pub(crate) fn on_event(&mut self, ctx: &mut Context, out: &mut Output, event: QueueEvent) -> Result<(), Fault> {
         let result = self.inner.on_event(ctx, &mut Encoder { out, replies: &mut self.replies }, event);
         self.resume(ctx, out, result)
@@ -159,25 +173,28 @@ impl Channel {
         Ok(())
     }
 
+    fn call<'a>(&'a mut self, ctx: &'a mut Context, out: &'a mut Output) -> Call<'a> {
+        Call { inner: &mut self.inner, ctx, sink: Encoder { out, replies: &mut self.replies } }
+    }
+
     fn run(&mut self, ctx: &mut Context, out: &mut Output, command: Command) -> Result<(), Fault> {
-        let mut call = Call { inner: &mut self.inner, ctx, sink: Encoder { out, replies: &mut self.replies } };
         match command {
-            Command::Publish(publish) => call.publish(publish).map_err(|fault| fault.in_method(basic::Publish::ID)),
+            Command::Publish(publish) => self.publish(ctx, out, publish),
             Command::Method(warren_amqp::Method::ChannelClose(_)) => {
                 self.is_closed = true;
                 Ok(())
             }
             Command::Method(method) => {
                 self.method = method.id();
-                call.method(method).map_err(|fault| fault.in_method(self.method))
+                self.call(ctx, out).method(method).map_err(|fault| fault.in_method(self.method))
             }
         }
     }
 }
 
 impl Call<'_> {
-    fn publish(&mut self, publish: content::Publish) -> Result<(), Fault> {
-        let content::Publish { method, properties, body } = publish;
+    fn publish(&mut self, publish: WholePublish) -> Result<(), Fault> {
+        let WholePublish { method, properties, body } = publish;
         let basic::Publish { exchange, routing_key, mandatory, immediate, .. } = method;
         if immediate {
             return Err(Fault::not_implemented("immediate=true"));

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 use tracing::info;
-use warren_amqp::{Method, Payload, channel};
+use warren_amqp::{Method, Payload, WholePublish, channel};
 use warren_broker::delivery::direct::Reply as DirectReply;
 use warren_client_layer::channel::ClosingChannel;
 use warren_client_layer::context::{Context, ProposalResult, QueueEvents};
@@ -80,6 +80,17 @@ impl Session {
             (None, payload) => self.open_channel(number, payload)?,
         }
         Ok(())
+    }
+
+    /// Has the same effect as [`Self::on_channel_frame`] for each frame of the publish.
+    pub(super) fn on_publish(&mut self, number: u16, publish: WholePublish) -> Result<(), Fault> {
+        let ctx = &mut self.connection.context;
+        match self.channels.get_mut(&number) {
+            Some(Slot::Open(channel)) if channel.is_ready_for(ctx, &publish) => channel
+                .publish(ctx, &mut self.wire.out, publish)
+                .or_else(|fault| self.close_channel(number, Some(fault))),
+            _ => publish.into_payloads().into_iter().try_for_each(|payload| self.on_channel_frame(number, payload)),
+        }
     }
 
     fn open_channel(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {

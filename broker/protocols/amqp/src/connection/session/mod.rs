@@ -138,6 +138,13 @@ impl Session {
     /// Processes the buffered frames. As in RabbitMQ, an alarm blocks the connection at its first content header.
     fn on_frames(&mut self) -> Result<(), Fault> {
         while self.close_deadline.is_none() && !self.connection.is_paused() {
+            // Any other client may have to be blocked between the header and the body.
+            if self.connection.is_unmetered_publisher()
+                && let Some((channel, publish)) = self.wire.frames.next_publish()
+            {
+                self.on_publish(channel, publish)?;
+                continue;
+            }
             let Some(Frame { channel, payload }) = self.wire.frames.next_frame()? else { break };
             if channel == 0 {
                 self.on_connection_frame(payload)?;

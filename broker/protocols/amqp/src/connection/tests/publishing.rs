@@ -150,3 +150,21 @@ async fn further_routing_keys_in_headers_reach_their_queues_and_bcc_is_not_passe
     let text = "PRECONDITION_FAILED - invalid message: {unacceptable_type_in_header,\"CC\",longstr}";
     client.expect_channel_close(1, 406, text).await;
 }
+
+/// After its first publish, a connection processes the frames of each publish together.
+#[tokio::test]
+async fn later_publishes_are_checked_for_size_and_sequence() {
+    let node = Node::with(Settings { max_message_size: 4, ..Settings::default() });
+    let mut client = node.channel().await;
+    for body in ["1", "1234", "12345"] {
+        client.publish_to(1, "q", body.as_bytes()).await;
+    }
+    client
+        .expect_channel_close(1, 406, "PRECONDITION_FAILED - message size 5 is larger than configured max size 4")
+        .await;
+    client.open_channel(1).await;
+    client.send(1, basic::Publish::default()).await;
+    client.publish_to(1, "q", b"x").await;
+    let text = "UNEXPECTED_FRAME - expected content header for class 60, got non content header frame instead";
+    client.expect_close(505, text).await;
+}
