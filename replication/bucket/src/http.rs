@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::Uri;
+use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{self, Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -32,6 +34,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Each connection keeps a read buffer of up to 400 KiB.
 const MAX_IDLE_CONNECTIONS: usize = 32;
 const MAX_ERROR_BYTES: usize = 64 << 10;
+/// Far more than a page of 1,000 keys.
+const MAX_LISTING_BYTES: usize = 16 << 20;
+/// Replaces the body of a failed response that is not an S3 error document.
+pub(crate) const NO_ERROR_CODE: &str = "no S3 error code";
 
 /// Creates the clients for the bucket and for the platform's credentials.
 #[derive(Debug)]
@@ -80,17 +86,30 @@ impl HttpService for Service {
         'a: 'future,
     {
         Box::pin(async move {
+            let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
             let response = self.0.request(request).await.map_err(|error| http_error(&error))?;
             let (head, body) = response.into_parts();
-            let body = if head.status.is_success() {
+            let body = if head.status.is_success() && is_listing {
+                read_listing(body).await?.into()
+            } else if head.status.is_success() {
                 HttpResponseBody::new(body.map_err(|error| http_error(&error)))
             } else {
                 let body = Limited::new(body, MAX_ERROR_BYTES).collect().await.unwrap_or_default().to_bytes();
-                error_code(&String::from_utf8_lossy(&body)).unwrap_or_default().to_owned().into()
+                error_code(&String::from_utf8_lossy(&body)).unwrap_or(NO_ERROR_CODE).to_owned().into()
             };
             Ok(HttpResponse::from_parts(head, body))
         })
     }
+}
+
+/// `object_store` would take any other XML document, such as a proxy's maintenance page, for an empty listing. That
+/// would rewind archives, and report their objects as lost.
+async fn read_listing(body: Incoming) -> Result<Bytes, HttpError> {
+    let body = Limited::new(body, MAX_LISTING_BYTES).collect().await.map_err(|error| http_error(&*error))?.to_bytes();
+    let document = str::from_utf8(&body).unwrap_or_default();
+    // Clients ignore the name of the root element, so a compatible service may have another one.
+    let is_listing = document.contains("ListBucketResult") || document.contains("IsTruncated>");
+    is_listing.then_some(body).ok_or_else(|| http_error(&io::Error::other("the response is not an S3 listing")))
 }
 
 /// The code in an S3 error document. The rest must not be logged, because it may repeat the key ID and session token.

@@ -1,10 +1,11 @@
 //! The bucket that holds the archives of queues (§7): an S3-compatible service or a directory.
 //!
 //! - `open.rs`, `credentials.rs`, `http.rs` and `directory.rs`: access to each kind of bucket
-//! - `requests.rs`: untyped objects, with timeouts and verified writes
+//! - `requests.rs` and `body.rs`: untyped objects, with timeouts and verified writes
 //! - `keys.rs`, `object.rs` and `queues.rs`: the entries and checkpoints of queues
 //! - `reader.rs` and `cache.rs`: range reads with read-ahead
 
+mod body;
 mod cache;
 mod credentials;
 mod directory;

@@ -11,6 +11,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
 use warren_buffer::crc32c;
 use warren_replication::archive::{Change, WriterId};
 use warren_replication::record::{self, RecordError};
@@ -21,6 +22,8 @@ use crate::EntriesKey;
 const MAGIC: &[u8] = b"WARRENA1";
 /// The maximum size of a block with several entries. A block is the smallest unit of a read.
 const BLOCK_BYTES: usize = 64 << 10;
+/// Smaller entries are copied together, because each part of an object may cost a system call.
+const MIN_SHARED_BYTES: usize = 16 << 10;
 const ROW_BYTES: usize = 12;
 const LENGTH_BYTES: usize = 4;
 
@@ -45,12 +48,15 @@ impl Object {
     }
 }
 
-/// Encodes consecutive entries. It copies and checksums them, so it belongs on a blocking thread.
+/// Encodes consecutive entries. It checksums them, so it belongs on a blocking thread.
 #[derive(Debug)]
 pub struct ObjectBuilder {
     object: Object,
     header: Vec<u8>,
-    block: Vec<u8>,
+    /// The parts of the current block, which continues in `copied`.
+    block: Vec<Bytes>,
+    copied: Vec<u8>,
+    block_bytes: usize,
     block_entries: u32,
 }
 
@@ -61,7 +67,7 @@ impl ObjectBuilder {
         let last = first.before();
         let key = EntriesKey { queue, writer, last, first, last_time: 0, first_time: 0, header_len: 0, checksum: 0 };
         let object = Object { key, last: Position::default(), bytes: 0, parts: Vec::new() };
-        Self { object, header: identity(&key), block: Vec::new(), block_entries: 0 }
+        Self { object, header: identity(&key), block: Vec::new(), copied: Vec::new(), block_bytes: 0, block_entries: 0 }
     }
 
     /// The index that the next entry must have.
@@ -76,22 +82,28 @@ impl ObjectBuilder {
         self.object.bytes
     }
 
-    /// Appends an entry.
+    /// Appends an entry whose checksum the caller has verified. The object shares the buffer of a large entry.
     ///
     /// # Errors
-    /// The entry is damaged, or is not the next one.
-    pub fn push(&mut self, entry: &Bytes) -> Result<(), RecordError> {
-        let (position, time) = (record::verify(entry, self.next_index())?, record::time(entry)?);
+    /// The entry is malformed, or is not the next one.
+    pub fn push_verified(&mut self, entry: &Bytes) -> Result<(), RecordError> {
+        let (position, time) = (record::position(entry)?, record::time(entry)?);
+        if position.index != self.next_index() {
+            return Err(RecordError::Misplaced(position.index));
+        }
         let size = LENGTH_BYTES + entry.len();
         u32::try_from(size).map_err(|_| RecordError::Malformed("too large"))?;
-        if self.block.len() + size > BLOCK_BYTES {
+        if self.block_bytes + size > BLOCK_BYTES {
             self.end_block();
         }
-        if self.block.is_empty() {
-            self.block.reserve_exact(size.max(BLOCK_BYTES));
+        self.copied.put_u32_le(entry.len() as u32);
+        if entry.len() < MIN_SHARED_BYTES {
+            self.copied.extend_from_slice(entry);
+        } else {
+            self.end_part();
+            self.block.push(entry.clone());
         }
-        self.block.put_u32_le(entry.len() as u32);
-        self.block.extend_from_slice(entry);
+        self.block_bytes += size;
         self.block_entries += 1;
         let object = &mut self.object;
         if object.bytes == 0 {
@@ -102,13 +114,22 @@ impl ObjectBuilder {
         Ok(())
     }
 
+    fn end_part(&mut self) {
+        if !self.copied.is_empty() {
+            self.block.push(Bytes::copy_from_slice(&self.copied));
+            self.copied.clear();
+        }
+    }
+
     fn end_block(&mut self) {
+        self.end_part();
         if !self.block.is_empty() {
-            let block = std::mem::take(&mut self.block).into_boxed_slice();
+            let mut checksum = Digest::new(CrcAlgorithm::Crc32Iscsi);
+            self.block.iter().for_each(|part| checksum.update(part));
             self.header.put_u32_le(std::mem::take(&mut self.block_entries));
-            self.header.put_u32_le(block.len() as u32);
-            self.header.put_u32_le(crc32c(&block));
-            self.object.parts.push(block.into());
+            self.header.put_u32_le(std::mem::take(&mut self.block_bytes) as u32);
+            self.header.put_u32_le(checksum.finalize() as u32);
+            self.object.parts.append(&mut self.block);
         }
     }
 
@@ -154,10 +175,12 @@ impl Block {
         (index.before() == key.last).then_some(blocks)
     }
 
-    /// Takes this block from the start of `bytes`; `None` if it is damaged.
-    pub(crate) fn take(&self, bytes: &mut Bytes) -> Option<Bytes> {
-        let len = usize::try_from(self.bytes.end - self.bytes.start).ok()?;
-        (crc32c(bytes.get(..len)?) == self.checksum).then(|| bytes.split_to(len))
+    pub(crate) fn size(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+
+    pub(crate) fn is_intact(&self, contents: &[u8]) -> bool {
+        crc32c(contents) == self.checksum
     }
 }
 

@@ -34,6 +34,15 @@ impl Reader {
     }
 }
 
+/// The entries that a caller wants: `first`, and those up to `last` until they reach `max_bytes`.
+#[derive(Clone, Copy)]
+struct Wanted {
+    log: Log,
+    first: Index,
+    last: Index,
+    max_bytes: usize,
+}
+
 impl Bucket {
     /// Reads verified, consecutive entries of a run from `first` on. The result has at least one entry, and ends with
     /// the one that reaches `max_bytes` at the latest. The future may be dropped.
@@ -47,16 +56,8 @@ impl Bucket {
         first: Index,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, BucketError> {
-        let log = (queue, run.writer);
-        if first > run.last {
-            return Err(missing(log, first));
-        }
-        match Box::pin(self.read_cached(log, first, run.last, max_bytes)).await {
-            Err(BucketError::Missing(_) | BucketError::Damaged(_)) => {
-                Box::pin(self.read_any_object(log, first, run.last, max_bytes)).await
-            }
-            result => result,
-        }
+        let wanted = Wanted { log: (queue, run.writer), first, last: run.last, max_bytes };
+        self.with_fallback(wanted, Box::pin(self.read_cached(wanted))).await
     }
 
     /// Like [`Self::read_entries`], but proves that the bucket has the entries now.
@@ -64,24 +65,28 @@ impl Bucket {
     /// # Errors
     /// No object has `first` intact, or the bucket is unavailable.
     pub async fn read_uncached(&self, queue: QueueId, run: Run, first: Index) -> Result<Vec<Bytes>, BucketError> {
-        let log = (queue, run.writer);
-        let read =
-            async { self.copy_entries(&self.plan(log, first, u64::MAX).await?, first, run.last, usize::MAX).await };
-        match Box::pin(read).await {
-            Err(BucketError::Missing(_) | BucketError::Damaged(_)) => {
-                Box::pin(self.read_any_object(log, first, run.last, usize::MAX)).await
-            }
+        let wanted = Wanted { log: (queue, run.writer), first, last: run.last, max_bytes: usize::MAX };
+        let read = async { self.entries(&self.plan(wanted.log, first, u64::MAX).await?, wanted).await };
+        self.with_fallback(wanted, Box::pin(read)).await
+    }
+
+    /// Runs a read of one object, and tries the others if that object is missing or damaged.
+    async fn with_fallback(
+        &self,
+        wanted: Wanted,
+        read: impl Future<Output = Result<Vec<Bytes>, BucketError>>,
+    ) -> Result<Vec<Bytes>, BucketError> {
+        if wanted.first > wanted.last {
+            return Err(missing(wanted.log, wanted.first));
+        }
+        match read.await {
+            Err(BucketError::Missing(_) | BucketError::Damaged(_)) => Box::pin(self.read_any_object(wanted)).await,
             result => result,
         }
     }
 
-    async fn read_cached(
-        &self,
-        log: Log,
-        first: Index,
-        last: Index,
-        max_bytes: usize,
-    ) -> Result<Vec<Bytes>, BucketError> {
+    async fn read_cached(&self, wanted: Wanted) -> Result<Vec<Bytes>, BucketError> {
+        let Wanted { log, first, last, max_bytes } = wanted;
         let cache = &self.0.reader.cache;
         let cached = cache.lock().chunk(log, first);
         let chunk = match cached {
@@ -91,7 +96,7 @@ impl Bucket {
                 cache.lock().add_chunk(chunk, first)
             }
         };
-        let entries = self.copy_entries(&chunk, first, last, max_bytes).await?;
+        let entries = self.entries(&chunk, wanted).await?;
         let is_first_read = cache.lock().touch(&chunk, Index(first.0 + entries.len() as u64));
         if is_first_read && chunk.preceding > 0 {
             tokio::spawn(self.clone().read_ahead(log, chunk.entries.end, last, chunk.preceding));
@@ -100,19 +105,14 @@ impl Bucket {
     }
 
     /// Tries each object that holds `first`. Objects overlap after a repeated upload.
-    async fn read_any_object(
-        &self,
-        log: Log,
-        first: Index,
-        last: Index,
-        max_bytes: usize,
-    ) -> Result<Vec<Bytes>, BucketError> {
+    async fn read_any_object(&self, wanted: Wanted) -> Result<Vec<Bytes>, BucketError> {
+        let Wanted { log, first, max_bytes, .. } = wanted;
         let mut result = Err(missing(log, first));
         let mut keys = self.objects(log.0, log.1, first, PAGE).await?;
         keys.retain(|key| key.first <= first);
         for key in keys {
             result = match self.chunk_of(key, first, max_bytes as u64).await {
-                Ok(chunk) => self.copy_entries(&chunk, first, last, max_bytes).await,
+                Ok(chunk) => self.entries(&chunk, wanted).await,
                 Err(error) => Err(error),
             };
             if matches!(result, Ok(_) | Err(BucketError::Unavailable(_))) {
@@ -179,7 +179,7 @@ impl Bucket {
         if !(1..=MAX_HEADER_BYTES).contains(&key.header_len) {
             return Err(damaged());
         }
-        let header = self.get_range(&key.to_string(), 0..key.header_len).await?;
+        let header = self.get_parts(&key.to_string(), 0, &[key.header_len]).await?.pop().ok_or_else(damaged)?;
         let table: Arc<[Block]> = Block::table(&key, &header).ok_or_else(damaged)?.into();
         self.0.reader.cache.lock().add_table(key, Arc::clone(&table));
         Ok(table)
@@ -190,14 +190,10 @@ impl Bucket {
         let fetch = || async {
             let cost = u32::try_from(chunk.size()).unwrap_or(u32::MAX).clamp(MIN_FETCH_BYTES, MAX_FETCHING_BYTES);
             let _permit = self.0.reader.fetching.acquire_many(cost).await;
-            let mut bytes = self.get_range(&chunk.key.to_string(), chunk.bytes.clone()).await?;
-            let blocks = chunk.blocks.clone();
+            let (blocks, sizes) = (chunk.blocks.clone(), Vec::from_iter(chunk.blocks.iter().map(Block::size)));
+            let parts = self.get_parts(&chunk.key.to_string(), chunk.bytes.start, &sizes).await?;
             blocking(move || {
-                // A short response is a slice of the connection's much larger buffer.
-                if cost == MIN_FETCH_BYTES {
-                    bytes = Bytes::copy_from_slice(&bytes);
-                }
-                blocks.iter().map_while(|block| block.take(&mut bytes)).collect()
+                blocks.iter().zip(parts).map_while(|(block, part)| block.is_intact(&part).then_some(part)).collect()
             })
             .await
         };
@@ -208,14 +204,9 @@ impl Bucket {
         contents.map_err(Clone::clone)
     }
 
-    /// Entries are copied, because a single unacknowledged message would otherwise retain its whole chunk.
-    async fn copy_entries(
-        &self,
-        chunk: &Chunk,
-        first: Index,
-        last: Index,
-        max_bytes: usize,
-    ) -> Result<Vec<Bytes>, BucketError> {
+    /// Small entries are copied, because a single unacknowledged message would otherwise retain its whole block.
+    async fn entries(&self, chunk: &Chunk, wanted: Wanted) -> Result<Vec<Bytes>, BucketError> {
+        let Wanted { first, last, max_bytes, .. } = wanted;
         let contents = self.contents(chunk).await?;
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (block, contents) in chunk.blocks.iter().zip(contents).skip_while(|it| it.0.entries.end <= first) {
@@ -223,8 +214,8 @@ impl Bucket {
             for index in block.entries.start.0..block.entries.end.0 {
                 let entry = take_entry(&mut rest).ok_or_else(|| damaged(&chunk.key, Index(index)))?;
                 if index >= first.0 {
-                    let fills_chunk = entry.len() as u64 > chunk.size() / 2;
-                    entries.push(if fills_chunk { contents.slice_ref(entry) } else { Bytes::copy_from_slice(entry) });
+                    let fills_block = entry.len() > contents.len() / 2;
+                    entries.push(if fills_block { contents.slice_ref(entry) } else { Bytes::copy_from_slice(entry) });
                     bytes += entry.len();
                     if bytes >= max_bytes || index == last.0 {
                         return Ok(entries);

@@ -1,15 +1,16 @@
 //! Operations on untyped objects. Keys are relative to the bucket's URL, and every operation has a timeout.
 
-use std::io::{self, Read};
-use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{GetResult, GetResultPayload, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectStoreExt, PutPayload};
 
-use crate::{Backend, Bucket, BucketError, blocking, directory};
+use crate::body::{has_contents, read_parts};
+use crate::http::NO_ERROR_CODE;
+use crate::{Backend, Bucket, BucketError, directory};
 
 /// The timeout of a request, without the time for its bytes at [`MIN_BYTES_PER_SECOND`].
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -65,27 +66,31 @@ impl Bucket {
     /// # Errors
     /// The object is missing or implausibly large, or the bucket is unavailable.
     pub async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
-        self.read(async {
+        self.request(Operation::Get, async {
             let stored = timed(0, self.0.store.get(&path(key)?)).await?;
             if stored.meta.size > MAX_OBJECT_BYTES {
                 return Err(BucketError::Damaged(format!("{key} has {} bytes", stored.meta.size)));
             }
-            timed(stored.meta.size, stored.bytes()).await
+            let contents = timed(stored.meta.size, stored.bytes()).await?;
+            self.0.counters.lock().read_bytes += contents.len() as u64;
+            Ok(contents)
         })
         .await
     }
 
-    /// Reads a range of bytes. The result is shorter if the object is truncated.
-    pub(crate) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, BucketError> {
-        let (path, store) = (path(key)?, &self.0.store);
-        self.read(timed(range.end - range.start, async {
-            let result = store.get_range(&path, range.clone()).await;
+    /// Reads consecutive parts of these sizes from the byte `start` on. A truncated object yields fewer parts.
+    pub(crate) async fn get_parts(&self, key: &str, start: u64, sizes: &[u64]) -> Result<Vec<Bytes>, BucketError> {
+        let (path, store, size) = (path(key)?, &self.0.store, sizes.iter().sum::<u64>());
+        let read = async {
+            let stored = store.get_opts(&path, GetOptions::new().with_range(Some(start..start + size))).await;
             // A range beyond the end has no error of its own.
-            let is_beyond = matches!(result, Err(object_store::Error::Generic { .. }))
-                && store.head(&path).await.is_ok_and(|object| object.size <= range.start);
-            if is_beyond { Ok(Bytes::new()) } else { result }
-        }))
-        .await
+            let is_beyond = matches!(stored, Err(object_store::Error::Generic { .. }))
+                && store.head(&path).await.is_ok_and(|object| object.size <= start);
+            if is_beyond { Ok(Vec::new()) } else { read_parts(stored?, sizes).await }
+        };
+        let parts = self.request(Operation::Get, timed(size, read)).await?;
+        self.0.counters.lock().read_bytes += sizes[..parts.len()].iter().sum::<u64>();
+        Ok(parts)
     }
 
     /// All objects in a directory and its subdirectories, sorted by key.
@@ -155,7 +160,9 @@ impl Bucket {
             self.request(Operation::Delete, async {
                 let mut results = self.0.store.delete_stream(stream::iter(paths).map(Ok).boxed());
                 loop {
-                    match timed(0, results.try_next()).await {
+                    // `object_store` panics if the response names a key that was not in the request.
+                    let result = AssertUnwindSafe(timed(0, results.try_next())).catch_unwind().await;
+                    match result.map_err(|_| BucketError::unavailable("the response to a deletion is invalid"))? {
                         Ok(Some(_)) | Err(BucketError::Missing(_)) => {}
                         end => return end.map(drop),
                     }
@@ -164,12 +171,6 @@ impl Bucket {
             .await?;
         }
         Ok(())
-    }
-
-    async fn read(&self, work: impl Future<Output = Result<Bytes, BucketError>>) -> Result<Bytes, BucketError> {
-        let bytes = self.request(Operation::Get, work).await?;
-        self.0.counters.lock().read_bytes += bytes.len() as u64;
-        Ok(bytes)
     }
 
     /// Counts an operation, and accepts its result only if the bucket was present before and after it.
@@ -205,10 +206,16 @@ impl Bucket {
 
 impl From<object_store::Error> for BucketError {
     fn from(error: object_store::Error) -> Self {
-        let text = error.to_string();
+        use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
+        // A proxy without a route to the service also responds with 404, which is no evidence about the object.
+        let is_about_object = |cause: String| !cause.contains("NoSuchBucket") && !cause.contains(NO_ERROR_CODE);
         match error {
-            object_store::Error::NotFound { path, .. } if !text.contains("NoSuchBucket") => Self::Missing(path),
-            _ => Self::Unavailable(text),
+            NotFound { path, source } if is_about_object(source.to_string()) => Self::Missing(path),
+            // The source has the URL. The path of a failed deletion consists of up to 1,000 keys.
+            NotFound { source, .. } | PermissionDenied { source, .. } | Unauthenticated { source, .. } => {
+                Self::unavailable(source)
+            }
+            error => Self::unavailable(error),
         }
     }
 }
@@ -225,42 +232,4 @@ async fn timed<T, E: Into<BucketError>>(
     let limit = TIMEOUT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
     let result = tokio::time::timeout(limit, step).await;
     result.map_err(|_| BucketError::Unavailable(format!("a request timed out after {limit:?}")))?.map_err(Into::into)
-}
-
-/// Compares an object of the right size with its parts, without holding a second copy.
-async fn has_contents(stored: GetResult, parts: Vec<Bytes>) -> Result<bool, BucketError> {
-    const BUFFER_BYTES: usize = 256 << 10;
-    match stored.payload {
-        GetResultPayload::File(mut file, _) => {
-            let compare = move || -> io::Result<bool> {
-                let mut buffer = vec![0; BUFFER_BYTES];
-                for expected in parts.iter().flat_map(|part| part.chunks(BUFFER_BYTES)) {
-                    file.read_exact(&mut buffer[..expected.len()])?;
-                    if !buffer.starts_with(expected) {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            };
-            blocking(compare).await?.map_err(BucketError::unavailable)
-        }
-        GetResultPayload::Stream(mut frames) => {
-            let mut frame = Bytes::new();
-            for mut part in parts {
-                while !part.is_empty() {
-                    if frame.is_empty() {
-                        let Some(next) = frames.try_next().await? else { return Ok(false) };
-                        frame = next;
-                    }
-                    let common = part.len().min(frame.len());
-                    if part.split_to(common) != frame.split_to(common) {
-                        return Ok(false);
-                    }
-                }
-            }
-            // A connection is reused only after the end of its response.
-            while frames.try_next().await?.is_some() {}
-            Ok(true)
-        }
-    }
 }

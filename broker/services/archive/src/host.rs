@@ -19,6 +19,7 @@ pub(crate) struct DataNode {
 pub(crate) trait Host: Send + Sync + 'static {
     fn changes(&self) -> impl Future<Output = Vec<(QueueId, Option<ArchiveProgress>)>> + Send;
     fn progress(&self, queue: QueueId) -> impl Future<Output = Option<ArchiveProgress>> + Send;
+    /// The entries' checksums are verified.
     fn entries(
         &self,
         queue: QueueId,

@@ -115,7 +115,7 @@ impl<H: Host> Job<H> {
             let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
             let append = tokio::task::spawn_blocking(move || {
                 for entry in entries.iter().flatten() {
-                    if builder.bytes() >= limit || builder.push(entry).is_err() {
+                    if builder.bytes() >= limit || builder.push_verified(entry).is_err() {
                         break;
                     }
                 }

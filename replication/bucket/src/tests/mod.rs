@@ -29,7 +29,7 @@ fn entry(index: u64, size: usize) -> Bytes {
 
 async fn upload(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize) -> String {
     let mut builder = ObjectBuilder::new(QUEUE, WRITER, Index(*entries.start()));
-    entries.for_each(|index| builder.push(&entry(index, size)).unwrap());
+    entries.for_each(|index| builder.push_verified(&entry(index, size)).unwrap());
     let object = builder.finish().unwrap();
     let key = object.key.to_string();
     bucket.put_entries(object).await.unwrap();
@@ -103,6 +103,25 @@ async fn probes_are_small_and_sequential_reads_use_few_requests() {
     read(&bucket, 1..=2950, 16_000, 100_000).await.unwrap();
     let counters = bucket.counters();
     assert!(counters.gets < 50 && counters.lists <= 3 && counters.read_bytes < 50_000_000, "{counters:?}");
+}
+
+#[tokio::test]
+async fn large_entries_share_their_buffers_with_the_object_and_the_cache() {
+    let sizes = [1, 20_000, 1, 1, 20_000, 200_000, 200_000, 1, 40_000, 1];
+    let entries = Vec::from_iter((1..).zip(sizes).map(|(index, size)| entry(index, size)));
+    let mut builder = ObjectBuilder::new(QUEUE, WRITER, Index(1));
+    builder.push_verified(&entries[1]).unwrap_err();
+    entries.iter().for_each(|entry| builder.push_verified(entry).unwrap());
+    let (object, directory) = (builder.finish().unwrap(), TempDir::new().unwrap());
+    assert!(object.parts.iter().any(|part| part.as_ptr() == entries[5].as_ptr()));
+    for bucket in [Bucket::in_memory(), in_directory(directory.path())] {
+        bucket.put_entries(object.clone()).await.unwrap();
+        let run = Run { writer: WRITER, first: Index(1), last: object.key.last };
+        let read = async || bucket.read_entries(QUEUE, run, run.first, usize::MAX).await.unwrap();
+        let (first, second) = (read().await, read().await);
+        assert!(first == entries);
+        assert_eq!([0, 5].map(|nth| first[nth].as_ptr() == second[nth].as_ptr()), [false, true]);
+    }
 }
 
 #[tokio::test]

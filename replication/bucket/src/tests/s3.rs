@@ -96,6 +96,32 @@ async fn errors_are_classified_and_contain_no_credentials() {
 }
 
 #[tokio::test]
+async fn a_proxys_page_proves_neither_absence_nor_deletion() {
+    let page = "<html><body>Maintenance</body></html>";
+    let bucket = open(&serve(404, page, None).await.0).unwrap();
+    assert!(matches!(bucket.get("a").await, Err(Unavailable(_))));
+    assert!(matches!(bucket.delete(vec!["a".into()]).await, Err(Unavailable(_))));
+    let bucket = open(&serve(200, page, None).await.0).unwrap();
+    assert!(matches!(bucket.list("a").await, Err(Unavailable(_))));
+    assert!(matches!(bucket.delete(vec!["a".into()]).await, Err(Unavailable(_))));
+    let bucket = open(&serve(200, "<ListBucketResult></ListBucketResult>", None).await.0).unwrap();
+    assert_eq!(bucket.list("a").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_refused_deletion_has_a_short_error() {
+    let error = |key| format!("<Error><Key>{key}</Key><Code>AccessDenied</Code><Message>No</Message></Error>");
+    let result = |key| format!("<DeleteResult>{}</DeleteResult>", error(key));
+    for (status, body, expected) in
+        [(403, error(""), "AccessDenied"), (200, result("prefix/7"), "AccessDenied"), (200, result("other"), "invalid")]
+    {
+        let bucket = open(&serve(status, &body, None).await.0).unwrap();
+        let text = bucket.delete((0..100).map(|key| key.to_string()).collect()).await.unwrap_err().to_string();
+        assert!(text.contains(expected) && text.len() < 300, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn a_write_that_reads_back_differently_fails() {
     let bucket = open(&serve(200, "stored", None).await.0).unwrap();
     bucket.put_parts("a", vec!["sto".into(), "red".into()]).await.unwrap();

@@ -25,7 +25,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeStatus, restorable_ag
     for (name, help, total) in [
         ("failures", "Failed requests to the bucket", counters.errors),
         ("written_bytes", "Bytes written to the bucket", counters.written_bytes),
-        ("read_bytes", "Bytes read from the bucket, including the verification of uploads", counters.read_bytes),
+        ("read_bytes", "Bytes read from the bucket, excluding the verification of uploads", counters.read_bytes),
     ] {
         registry.register(name, help, ConstCounter::new(total));
     }
