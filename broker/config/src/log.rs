@@ -77,7 +77,7 @@ pub enum LogFormat {
 
 impl Default for LogConfig {
     fn default() -> Self {
-        let quiet = ["chitchat", "h2", "hyper", "tonic", "tower", "ureq"];
+        let quiet = ["chitchat", "h2", "hyper", "object_store", "tonic", "tower", "ureq"];
         let mut modules: BTreeMap<_, _> = quiet.iter().map(|module| ((*module).to_owned(), Level::Warn)).collect();
         // It reports every late heartbeat. Membership logs what matters of that.
         modules.insert("openraft".to_owned(), Level::Off);
