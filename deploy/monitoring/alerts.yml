@@ -173,13 +173,20 @@ groups:
         annotations:
           summary: "{{ $labels.node }} cannot archive its queues"
           runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
-      # The threshold must be well above archive.interval.
+      # The threshold must be well above archive.interval. The second condition covers nodes that know no restorable
+      # point while the bucket fails, and its ranges bridge their restarts.
       - alert: WarrenArchiveIsBehind
-        expr: min by (job) (warren_archive_restorable_age_seconds) > 900
+        expr: >-
+          min by (job) (warren_archive_restorable_age_seconds) > 900
+          or (
+            max by (job) (max_over_time(warren_archive_queues[10m])) > 0
+            and on (job) max_over_time(warren_node_alarm{alarm="archive"}[10m]) == 1
+            unless on (job) warren_archive_restorable_age_seconds
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The newest restorable point is more than 15 minutes old
+          summary: The newest restorable point is unknown or more than 15 minutes old
           runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
       - alert: WarrenClockIsWrong
         expr: max by (job, node) (warren_node_alarm{alarm="clock"}) == 1

@@ -212,7 +212,25 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: warren}
             exp_annotations:
-              summary: The newest restorable point is more than 15 minutes old
+              summary: The newest restorable point is unknown or more than 15 minutes old
               runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
       - {eval_time: 30m, alertname: WarrenArchivingFails, exp_alerts: []}
       - {eval_time: 30m, alertname: WarrenArchiveIsBehind, exp_alerts: []}
+
+  - name: the nodes restart without a restorable point while the bucket fails
+    interval: 1m
+    input_series:
+      - {series: 'warren_node_alarm{job="warren", instance="a", node="a", alarm="archive"}', values: 1x24 stale _x2 1x21 stale}
+      - {series: 'warren_archive_queues{job="warren", instance="a"}', values: 1x24 stale _ 1x23}
+      - {series: 'warren_archive_restorable_age_seconds{job="warren", instance="a"}', values: 90+60x24 stale _x24 90}
+      - {series: 'warren_archive_queues{job="awaits its first point", instance="b"}', values: 1x50}
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: WarrenArchiveIsBehind
+        exp_alerts: &archive_is_behind
+          - exp_labels: {severity: critical, job: warren}
+            exp_annotations:
+              summary: The newest restorable point is unknown or more than 15 minutes old
+              runbook: "`warren status` shows the cause. See docs/operations/object-storage.md#outages"
+      - {eval_time: 49m, alertname: WarrenArchiveIsBehind, exp_alerts: *archive_is_behind}
+      - {eval_time: 50m, alertname: WarrenArchiveIsBehind, exp_alerts: []}
