@@ -14,6 +14,7 @@ pub mod catalog {
 
 pub mod direct;
 pub mod messages;
+mod protobuf;
 mod reading;
 mod recent;
 pub mod subscribers;

@@ -2,6 +2,7 @@
 //! panic, and allocates at most a small multiple of its own size. Decoded messages are slices of the receive buffer.
 
 mod fields;
+pub(crate) mod frequent;
 mod lists;
 mod mirror;
 mod named;
@@ -14,14 +15,14 @@ use warren_replication::message::{MirrorMessage, SettleReason};
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Version};
 
 use crate::link::{self as wire, queue_message::Kind, settle::Reason};
-use crate::table::{Packer, Unpacker};
+use crate::table::{Packer, Table, Unpacker};
 use fields::{
     flow_in, flow_out, key_in, key_out, session_in, session_out, share_in, share_out, spec_in, spec_out, standing_in,
     standing_out,
 };
 use lists::{
-    confirms_in, confirms_out, deliveries_in, deliveries_out, held_in, held_out, offsets_in, offsets_out, read_in,
-    read_out, sequences_in, sequences_out,
+    confirms_in, confirms_out, deliveries_in, deliveries_out, held_in, held_out, offsets_in, offsets_out, ranges_in,
+    read_in, read_out, sequences_out,
 };
 use mirror::{decode_mirror, encode_mirror};
 
@@ -140,13 +141,12 @@ pub fn decode(message: wire::QueueMessage) -> Result<(QueueId, QueueMessage), Me
 fn encode_to_leader(message: ToLeader) -> Kind {
     match message {
         ToLeader::Publish { session, floor, prev, messages } => {
-            let weight = messages.iter().map(|(_, message)| message.weight()).sum();
-            let mut packer = Packer::new(messages.len(), weight);
+            let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
             for (sequence, message) in &messages {
-                packer.table.delta(*sequence);
-                packer.message(0, message);
+                table.delta(*sequence);
+                packer.message(&mut table, 0, message);
             }
-            let (table, payload) = packer.finish();
+            let (table, payload) = (table.finish(), packer.finish());
             Kind::Publish(wire::Publish { session: Some(session_out(session)), floor, prev, table, payload })
         }
         ToLeader::Block(published) => Kind::Block(lists::block_out(published)),
@@ -157,7 +157,7 @@ fn encode_to_leader(message: ToLeader) -> Kind {
             Kind::Claim(wire::Claim { node: node.0, consumers, held: held_out(&held), declined })
         }
         ToLeader::Decline(declined) => Kind::Decline(lists::declined_out(&declined)),
-        ToLeader::Consume { spec } => Kind::Consume(spec_out(spec)),
+        ToLeader::Consume { spec } => Kind::Consume(spec_out(*spec)),
         ToLeader::Cancel { consumer, arrived } => {
             let wire::ConsumerKey { process, connection, channel, number } = key_out(consumer);
             Kind::Cancel(wire::Cancel {
@@ -212,11 +212,11 @@ fn encode_to_leader(message: ToLeader) -> Kind {
 fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
     Ok(match kind {
         Kind::Publish(publish) => {
-            let mut unpacker = Unpacker::new(&publish.table, publish.payload);
+            let mut unpacker = Unpacker::new(&publish.table, &publish.payload);
             let mut messages = Vec::with_capacity(unpacker.capacity(3));
             while !unpacker.rows.is_empty() {
                 let sequence = unpacker.rows.delta()?;
-                messages.push((sequence, unpacker.message()?.1));
+                messages.push((sequence, unpacker.message(messages.last().map(|(_, last)| last))?.1));
             }
             unpacker.finish()?;
             ToLeader::Publish {
@@ -226,7 +226,9 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
                 messages,
             }
         }
-        Kind::Block(publish) => ToLeader::Block(lists::block_in(publish)?),
+        Kind::Block(wire::Publish { session, floor, prev, table, payload }) => {
+            ToLeader::Block(lists::block_in(session_in(session)?, floor, prev, &table, payload)?)
+        }
         Kind::EndSession(session) => ToLeader::EndSession { session: session_in(Some(session))? },
         Kind::Claim(claim) => ToLeader::Claim {
             node: NodeId(claim.node),
@@ -235,7 +237,7 @@ fn decode_to_leader(kind: Kind) -> Result<ToLeader, MessageError> {
             declined: claim.declined.into_iter().map(lists::declined_in).collect::<Result<_, _>>()?,
         },
         Kind::Decline(declined) => ToLeader::Decline(lists::declined_in(declined)?),
-        Kind::Consume(spec) => ToLeader::Consume { spec: spec_in(spec)? },
+        Kind::Consume(spec) => ToLeader::Consume { spec: Box::new(spec_in(spec)?) },
         Kind::Cancel(wire::Cancel { process, connection, channel, number, arrived }) => ToLeader::Cancel {
             consumer: key_in(Some(wire::ConsumerKey { process, connection, channel, number }))?,
             arrived: arrived.as_deref().map(offsets_in).transpose()?,
@@ -312,7 +314,9 @@ fn encode_to_entry(message: ToEntry) -> Kind {
         ToEntry::Named { request, answer } => Kind::NamedAnswer(named::numbered_out(request, &answer)),
         ToEntry::Fetched { request, fetched } => Kind::StreamFetched(named::fetched_out(request, *fetched)),
         ToEntry::Empty { key, ready } => Kind::Empty(wire::Empty { key: Some(key_out(key)), ready }),
-        ToEntry::Got { delivery, ready } => Kind::Got(wire::Got { delivery: Some(deliveries_out(&[delivery])), ready }),
+        ToEntry::Got { delivery, ready } => {
+            Kind::Got(wire::Got { delivery: Some(deliveries_out(&[*delivery])), ready })
+        }
         ToEntry::Purged { request, messages } => Kind::Purged(wire::Purged { request, messages }),
         ToEntry::Counted { request, ready, consumers } => Kind::Counted(wire::Counted { request, ready, consumers }),
         ToEntry::Closed { request, closing } => {
@@ -330,10 +334,12 @@ fn encode_to_entry(message: ToEntry) -> Kind {
 
 fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
     Ok(match kind {
-        Kind::Confirmed(sequences) => confirms_in(sequences)?,
+        Kind::Confirmed(wire::Sequences { session, ranges, offsets, .. }) => {
+            ToEntry::Confirmed { session: session_in(session)?, confirms: confirms_in(&ranges, &offsets)? }
+        }
         Kind::Refused(sequences) => {
             let partitions = u16::try_from(sequences.further_partitions).unwrap_or(u16::MAX).saturating_add(1);
-            let (session, ranges) = sequences_in(sequences)?;
+            let (session, ranges) = (session_in(sequences.session)?, ranges_in(&sequences.ranges)?);
             ToEntry::Refused { session, ranges, partitions }
         }
         Kind::Again(again) => ToEntry::Again { session: session_in(again.session)?, from: again.from },
@@ -363,7 +369,7 @@ fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
             let Ok([delivery]) = <[Delivery; 1]>::try_from(deliveries) else {
                 return Err(MessageError("not one delivery"));
             };
-            ToEntry::Got { delivery, ready: got.ready }
+            ToEntry::Got { delivery: Box::new(delivery), ready: got.ready }
         }
         Kind::Purged(purged) => ToEntry::Purged { request: purged.request, messages: purged.messages },
         Kind::Counted(counted) => {

@@ -86,12 +86,18 @@ impl Sent {
 
     /// Empties the bodies that the receiver already has, and returns the table from which it restores them. Each
     /// delivery's row has the body's length, or 0 if the body is inline. A nonzero length is followed by the entry's
-    /// index in the list and the body's offset in the entry.
-    pub(crate) fn replace_bodies(&mut self, queue: QueueId, message: &mut QueueMessage) -> Bytes {
-        let (mut table, mut is_delivery, mut is_used) = (Table::default(), false, false);
+    /// index in the list and the body's offset in the entry. Returns `None` if all bodies are inline.
+    pub(crate) fn replace_bodies(&mut self, queue: QueueId, message: &mut QueueMessage) -> Option<Bytes> {
+        if !matches!(message, QueueMessage::ToEntry(_, ToEntry::Deliver { .. } | ToEntry::Read { .. })) {
+            return None;
+        }
+        self.delivering.insert(queue, self.period);
+        if self.entries.is_empty() {
+            return None;
+        }
+        let (mut table, mut is_used) = (Table::default(), false);
         let mut last = (0, 0, 0);
         let _ = for_each_body(message, |body| {
-            is_delivery = true;
             let (start, end) = (body.as_ptr().addr(), body.as_ptr().addr() + body.len());
             if !(last.0 <= start && end <= last.1)
                 && let Some((entry, (entry_end, number))) = self.by_address.range(..=start).next_back()
@@ -108,10 +114,7 @@ impl Sent {
             }
             Ok(())
         });
-        if is_delivery {
-            self.delivering.insert(queue, self.period);
-        }
-        if is_used { table.finish() } else { Bytes::new() }
+        is_used.then(|| table.finish())
     }
 }
 

@@ -4,7 +4,9 @@
 //! A table is a sequence of LEB128 varints. Increasing numbers are delta-encoded. Most messages have the same route
 //! (exchange and routing key) or the same properties as the previous one, and do not repeat them.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use std::sync::LazyLock;
+
+use bytes::Bytes;
 use warren_message::{EncodedEnvelope, Message};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
@@ -19,25 +21,44 @@ const OWN_BITS: u32 = 2;
 /// use storage format 3.
 const HAS_ENVELOPE: u64 = 1 << (OWN_BITS + 3);
 
+/// The message that the first one in a table is compared with.
+static EMPTY: LazyLock<Message> = LazyLock::new(Message::default);
+
 /// Writes a table.
 #[derive(Default)]
 pub(crate) struct Table {
-    bytes: BytesMut,
+    pub(crate) bytes: Vec<u8>,
     last: u64,
 }
 
 impl Table {
     /// A table with room for this many rows of a few numbers each.
     pub(crate) fn with_rows(rows: usize) -> Self {
-        Self { bytes: BytesMut::with_capacity(rows.saturating_mul(6)), last: 0 }
+        Self::after(Vec::with_capacity(rows.saturating_mul(6)))
     }
 
-    pub(crate) fn number(&mut self, mut value: u64) {
+    /// A table that is appended to these bytes.
+    pub(crate) fn after(bytes: Vec<u8>) -> Self {
+        Self { bytes, last: 0 }
+    }
+
+    /// Starts another table in the same buffer.
+    pub(crate) fn restart(&mut self) {
+        self.last = 0;
+    }
+
+    #[inline]
+    pub(crate) fn number(&mut self, value: u64) {
+        if value < 0x80 { self.bytes.push(value as u8) } else { self.long_number(value) }
+    }
+
+    #[inline(never)]
+    fn long_number(&mut self, mut value: u64) {
         while value >= 0x80 {
-            self.bytes.put_u8(value as u8 | 0x80);
+            self.bytes.push(value as u8 | 0x80);
             value >>= 7;
         }
-        self.bytes.put_u8(value as u8);
+        self.bytes.push(value as u8);
     }
 
     /// Writes a number as the zigzag-encoded difference from the previous number written by this method.
@@ -48,8 +69,8 @@ impl Table {
     }
 
     pub(crate) fn consumer(&mut self, key: &ConsumerKey) {
-        self.bytes.put_u64_le(key.process.node.0);
-        self.bytes.put_u64_le(key.process.incarnation.0);
+        self.bytes.extend_from_slice(&key.process.node.0.to_le_bytes());
+        self.bytes.extend_from_slice(&key.process.incarnation.0.to_le_bytes());
         self.number(key.process.boot.0);
         self.number(key.connection);
         self.number(u64::from(key.channel));
@@ -57,7 +78,7 @@ impl Table {
     }
 
     pub(crate) fn finish(self) -> Bytes {
-        self.bytes.freeze()
+        self.bytes.into()
     }
 }
 
@@ -76,7 +97,24 @@ impl<'a> Rows<'a> {
         self.rest.is_empty()
     }
 
+    /// The unread bytes.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
+    #[inline]
     pub(crate) fn number(&mut self) -> Result<u64, MessageError> {
+        match self.rest {
+            [byte @ ..0x80, rest @ ..] => {
+                self.rest = rest;
+                Ok(u64::from(*byte))
+            }
+            _ => self.long_number(),
+        }
+    }
+
+    #[inline(never)]
+    fn long_number(&mut self) -> Result<u64, MessageError> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let (&byte, rest) = self.rest.split_first().ok_or(MessageError("a table ends early"))?;
@@ -116,66 +154,77 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Writes messages into a table and a payload.
-pub(crate) struct Packer {
-    pub(crate) table: Table,
-    payload: BytesMut,
-    last: Message,
+/// Writes messages into a table, and collects the parts of their payload.
+pub(crate) struct Packer<'a> {
+    parts: Vec<&'a [u8]>,
+    last: &'a Message,
 }
 
-impl Packer {
-    /// A packer with room for `rows` messages that have `weight` bytes together.
-    pub(crate) fn new(rows: usize, weight: usize) -> Self {
-        Self { table: Table::with_rows(rows), payload: BytesMut::with_capacity(weight), last: Message::default() }
+impl<'a> Packer<'a> {
+    /// A packer with room for `rows` messages that differ only in their bodies.
+    pub(crate) fn new(rows: usize) -> Self {
+        Self { parts: Vec::with_capacity(rows + 4), last: &EMPTY }
     }
 
     /// Writes a message, after the caller's flags for it.
-    pub(crate) fn message(&mut self, flags: u64, message: &Message) {
+    pub(crate) fn message(&mut self, table: &mut Table, flags: u64, message: &'a Message) {
+        let last = std::mem::replace(&mut self.last, message);
         let mut flags = flags << OWN_BITS;
-        if message.has_route_of(&self.last) {
+        if message.has_route_of(last) {
             flags |= SAME_ROUTE;
         }
-        if message.has_header_of(&self.last) {
+        if message.has_header_of(last) {
             flags |= SAME_PROPERTIES;
         } else if !message.envelope.is_missing() {
             flags |= HAS_ENVELOPE;
         }
-        self.table.number(flags);
+        table.number(flags);
+        let mut part = |part: &'a [u8]| {
+            table.number(part.len() as u64);
+            if !part.is_empty() {
+                self.parts.push(part);
+            }
+        };
         if flags & SAME_ROUTE == 0 {
-            self.part(&message.exchange);
-            self.part(&message.routing_key);
-            (self.last.exchange, self.last.routing_key) = (message.exchange.clone(), message.routing_key.clone());
+            part(&message.exchange);
+            part(&message.routing_key);
         }
         if flags & HAS_ENVELOPE != 0 {
-            self.part(message.envelope.as_bytes());
+            part(message.envelope.as_bytes());
         }
         if flags & SAME_PROPERTIES == 0 {
-            self.part(&message.properties);
-            (self.last.envelope, self.last.properties) = (message.envelope.clone(), message.properties.clone());
+            part(&message.properties);
         }
-        self.part(&message.body);
+        part(&message.body);
     }
 
-    fn part(&mut self, part: &[u8]) {
-        self.table.number(part.len() as u64);
-        self.payload.put_slice(part);
+    /// The parts of the payload, in order.
+    pub(crate) fn parts(&self) -> &[&'a [u8]] {
+        &self.parts
     }
 
-    pub(crate) fn finish(self) -> (Bytes, Bytes) {
-        (self.table.finish(), self.payload.freeze())
+    /// Copies the payload into one buffer.
+    pub(crate) fn finish(self) -> Bytes {
+        self.parts.concat().into()
     }
 }
 
 /// Reads messages from a table and a payload; they are slices of the payload.
 pub(crate) struct Unpacker<'a> {
     pub(crate) rows: Rows<'a>,
-    payload: Bytes,
-    last: Message,
+    buffer: &'a Bytes,
+    /// The unread part of the payload, which is a slice of `buffer`.
+    payload: &'a [u8],
 }
 
 impl<'a> Unpacker<'a> {
-    pub(crate) fn new(table: &'a [u8], payload: Bytes) -> Self {
-        Self { rows: Rows::new(table), payload, last: Message::default() }
+    pub(crate) fn new(table: &'a [u8], payload: &'a Bytes) -> Self {
+        Self::within(payload, table, payload)
+    }
+
+    /// An unpacker for a payload that is a slice of `buffer`.
+    pub(crate) fn within(buffer: &'a Bytes, table: &'a [u8], payload: &'a [u8]) -> Self {
+        Self { rows: Rows::new(table), buffer, payload }
     }
 
     /// An estimate of the number of messages, if a row has at least this many bytes. It is bounded, because rows
@@ -184,29 +233,29 @@ impl<'a> Unpacker<'a> {
         (self.rows.rest.len() / row).min(1_024)
     }
 
-    /// The next message, after the caller's flags for it.
+    /// The next message, after the caller's flags for it. `last` is the message that the previous call returned.
     #[inline]
-    pub(crate) fn message(&mut self) -> Result<(u64, Message), MessageError> {
-        let flags = self.rows.number()?;
-        if flags & SAME_ROUTE == 0 {
-            self.last.exchange = self.part()?;
-            self.last.routing_key = self.part()?;
-        }
-        if flags & SAME_PROPERTIES == 0 {
+    pub(crate) fn message(&mut self, last: Option<&Message>) -> Result<(u64, Message), MessageError> {
+        let (flags, last) = (self.rows.number()?, last.unwrap_or_else(|| &EMPTY));
+        let (exchange, routing_key) = if flags & SAME_ROUTE == 0 {
+            (self.part()?, self.part()?)
+        } else {
+            (last.exchange.clone(), last.routing_key.clone())
+        };
+        let (envelope, properties) = if flags & SAME_PROPERTIES == 0 {
             let envelope = if flags & HAS_ENVELOPE == 0 { Bytes::new() } else { self.part()? };
-            self.last.envelope = EncodedEnvelope::from_bytes(envelope);
-            self.last.properties = self.part()?;
-        }
-        let message = Message { body: self.part()?, ..self.last.clone() };
+            (EncodedEnvelope::from_bytes(envelope), self.part()?)
+        } else {
+            (last.envelope.clone(), last.properties.clone())
+        };
+        let message = Message { exchange, routing_key, envelope, properties, body: self.part()? };
         Ok(((flags & !HAS_ENVELOPE) >> OWN_BITS, message))
     }
 
     fn part(&mut self) -> Result<Bytes, MessageError> {
         let length: usize = self.rows.small()?;
-        if length > self.payload.len() {
-            return Err(MessageError("a payload ends early"));
-        }
-        Ok(self.payload.split_to(length))
+        let part = self.payload.split_off(..length).ok_or(MessageError("a payload ends early"))?;
+        Ok(self.buffer.slice_ref(part))
     }
 
     /// Fails if there is payload left.

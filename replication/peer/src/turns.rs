@@ -4,15 +4,23 @@
 //! does not copy them. Deliveries can then [refer to attached entries](crate::recent).
 
 use bytes::Bytes;
+use prost::{DecodeError, Message};
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::QueueId;
 
-use crate::link::{self as wire, Attachment, Turn, queue_message::Kind};
-use crate::messages::{self, MessageError};
+use crate::link::{self as wire, Attachment, Direct, Turn, queue_message::Kind};
+use crate::messages::{self, MessageError, frequent};
+use crate::protobuf::{Reader, Writer};
 use crate::recent::{Received, Sent};
+use crate::table::Table;
 
 /// The minimum size of an attachment in bytes. Smaller fields are encoded in the turn.
 pub const MIN_ATTACHMENT: usize = 16 << 10;
+
+/// The tag of `Turn.messages`.
+pub(crate) const MESSAGES: u64 = 2;
+/// The maximum number of messages for which memory is reserved before they are validated.
+const MAX_RESERVED: usize = 4_096;
 
 /// The fields of a message that may be attached, and whether they are log entries.
 fn large_fields(message: &mut wire::QueueMessage) -> (&mut [Bytes], bool) {
@@ -42,28 +50,72 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// The next turn and its attachments. All turns must be sent, in order.
-    pub fn encode(&mut self, messages: Vec<(QueueId, QueueMessage)>) -> (Turn, Vec<Bytes>) {
-        let mut turn = Turn { drop_entries: self.recent.trim(), ..Turn::default() };
-        turn.messages.reserve_exact(messages.len());
-        let mut attachments = Vec::new();
+    /// Appends the next turn to `buffer`, and returns its attachments. All turns must be sent, in order.
+    pub fn encode(
+        &mut self,
+        messages: Vec<(QueueId, QueueMessage)>,
+        direct: Vec<Direct>,
+        buffer: &mut Vec<u8>,
+    ) -> Vec<Bytes> {
+        let mut turn = Turn { direct, drop_entries: self.recent.trim(), ..Turn::default() };
+        let (mut out, mut attachments) = (Writer(Table::after(std::mem::take(buffer))), Vec::new());
         for (nth, (queue, mut message)) in (0..).zip(messages) {
             let bodies = self.recent.replace_bodies(queue, &mut message);
-            let mut message = wire::QueueMessage { bodies, ..messages::encode(queue, message) };
+            if bodies.is_none() && frequent::encode(&mut out, queue, &message) {
+                continue;
+            }
+            let mut message =
+                wire::QueueMessage { bodies: bodies.unwrap_or_default(), ..messages::encode(queue, message) };
             let (fields, are_entries) = large_fields(&mut message);
             for (field, bytes) in (0..).zip(fields).filter(|(_, bytes)| bytes.len() >= MIN_ATTACHMENT) {
                 let keep = are_entries && self.recent.add(queue, bytes);
                 turn.attachments.push(Attachment { message: nth, field, length: bytes.len() as u64, keep });
                 attachments.push(std::mem::take(bytes));
             }
-            turn.messages.push(message);
+            out.nested(MESSAGES, message.encoded_len(), |out| out.generated(&message));
         }
-        (turn, attachments)
+        out.generated(&turn);
+        *buffer = out.0.bytes;
+        attachments
     }
 
     /// Call this once or twice per second, so that later turns free the expired entries.
     pub fn tick(&mut self) {
         self.recent.tick();
+    }
+}
+
+/// A received turn, whose leading queue messages may still be encoded.
+#[derive(Debug)]
+pub struct Frame {
+    /// Starts with the encoded messages.
+    encoded: Bytes,
+    count: usize,
+    /// The fields after those messages.
+    pub rest: Turn,
+}
+
+impl Frame {
+    /// Parses an encoded [`Turn`].
+    ///
+    /// # Errors
+    /// If it is not valid protobuf. Errors inside queue messages may be left to [`Decoder::decode`].
+    pub fn parse(encoded: Bytes) -> Result<Self, DecodeError> {
+        let mut fields = Reader(&encoded);
+        let count = std::iter::from_fn(|| fields.bytes(MESSAGES)).count();
+        let rest = Turn::decode(encoded.slice_ref(fields.0))?;
+        // Attachments fill fields of the generated types.
+        if rest.attachments.is_empty() {
+            Ok(Self { encoded, count, rest })
+        } else {
+            Turn::decode(encoded).map(Self::from)
+        }
+    }
+}
+
+impl From<Turn> for Frame {
+    fn from(rest: Turn) -> Self {
+        Self { encoded: Bytes::new(), count: 0, rest }
     }
 }
 
@@ -80,10 +132,10 @@ impl Decoder {
     /// [`MessageError`] if the turn is malformed.
     pub fn decode(
         &mut self,
-        turn: Turn,
+        Frame { encoded, count, rest }: Frame,
         attachments: Vec<Bytes>,
     ) -> Result<Vec<(QueueId, QueueMessage)>, MessageError> {
-        let Turn { mut messages, attachments: announced, drop_entries, .. } = turn;
+        let Turn { mut messages, attachments: announced, drop_entries, .. } = rest;
         if announced.len() != attachments.len() {
             return Err(MessageError("attachments are missing"));
         }
@@ -95,11 +147,26 @@ impl Decoder {
             let slot = messages.get_mut(message as usize).and_then(|it| large_fields(it).0.get_mut(field as usize));
             *slot.ok_or(MessageError("an attachment belongs to no field"))? = bytes;
         }
-        let decode = |mut message: wire::QueueMessage| {
-            let bodies = std::mem::take(&mut message.bodies);
-            let (queue, mut message) = messages::decode(message)?;
-            self.recent.restore_bodies(&bodies, &mut message).map(|()| (queue, message))
-        };
-        messages.into_iter().map(decode).collect()
+        let mut decoded = Vec::with_capacity(count.min(MAX_RESERVED) + messages.len());
+        let mut fields = Reader(&encoded);
+        while let Some(message) = fields.bytes(MESSAGES) {
+            match frequent::decode(&encoded, message) {
+                Some(message) => decoded.push(message),
+                None => {
+                    let message = wire::QueueMessage::decode(encoded.slice_ref(message));
+                    decoded.push(self.convert(message.map_err(|_| MessageError("invalid protobuf"))?)?);
+                }
+            }
+        }
+        for message in messages {
+            decoded.push(self.convert(message)?);
+        }
+        Ok(decoded)
+    }
+
+    fn convert(&self, mut message: wire::QueueMessage) -> Result<(QueueId, QueueMessage), MessageError> {
+        let bodies = std::mem::take(&mut message.bodies);
+        let (queue, mut message) = messages::decode(message)?;
+        self.recent.restore_bodies(&bodies, &mut message).map(|()| (queue, message))
     }
 }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use warren_message::{Envelope, Message};
 use warren_peer::link::{self as wire, queue_message::Kind};
 use warren_peer::messages;
-use warren_peer::turns::{Decoder, Encoder, MIN_ATTACHMENT};
+use warren_peer::turns::{Decoder, Encoder, Frame, MIN_ATTACHMENT};
 use warren_queue_messages::{
     Bounds, ClaimedMessage, Closing, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, Expected, Fetch, Fetched,
     Flow, NamedAnswer, NamedRequest, QueueMessage, ReadFrom, Reading, Share, Standing, Start, Stored, StreamFilter,
@@ -243,7 +243,7 @@ fn to_leader() -> impl Strategy<Value = ToLeader> {
                     .collect(),
             }
         ),
-        spec().prop_map(|spec| ToLeader::Consume { spec }),
+        spec().prop_map(|spec| ToLeader::Consume { spec: Box::new(spec) }),
         (key(), proptest::option::of(vec(offset(), 0..10)))
             .prop_map(|(consumer, arrived)| ToLeader::Cancel { consumer, arrived }),
         (key(), any::<u32>()).prop_map(|(consumer, messages)| ToLeader::Written { consumer, messages }),
@@ -309,7 +309,7 @@ fn to_entry() -> impl Strategy<Value = ToEntry> {
         }),
         (key(), standing()).prop_map(|(consumer, standing)| ToEntry::Standing { consumer, standing }),
         (key(), any::<u64>()).prop_map(|(key, ready)| ToEntry::Empty { key, ready }),
-        (delivery(), any::<u64>()).prop_map(|(delivery, ready)| ToEntry::Got { delivery, ready }),
+        (delivery(), any::<u64>()).prop_map(|(delivery, ready)| ToEntry::Got { delivery: Box::new(delivery), ready }),
         any::<(u64, u64)>().prop_map(|(request, messages)| ToEntry::Purged { request, messages }),
         any::<(u64, u64, u32)>().prop_map(|(request, ready, consumers)| ToEntry::Counted { request, ready, consumers }),
         (any::<u64>(), closing()).prop_map(|(request, closing)| ToEntry::Closed { request, closing }),
@@ -355,11 +355,11 @@ fn deliver(consumer: ConsumerKey, bodies: impl IntoIterator<Item = Bytes>) -> (Q
 
 /// Passes a turn through both ends of a stream, and returns its size on the wire.
 fn transmit((encoder, decoder): &mut (Encoder, Decoder), sent: Vec<(QueueId, QueueMessage)>) -> usize {
-    let (turn, attachments) = encoder.encode(sent.clone());
-    let turn = Bytes::from(prost::Message::encode_to_vec(&turn));
+    let mut turn = Vec::new();
+    let attachments = encoder.encode(sent.clone(), Vec::new(), &mut turn);
     let size = turn.len() + attachments.iter().map(Bytes::len).sum::<usize>();
     let attachments = attachments.iter().map(|bytes| Bytes::copy_from_slice(bytes)).collect();
-    assert!(decoder.decode(prost::Message::decode(turn).unwrap(), attachments).unwrap() == sent);
+    assert!(decoder.decode(Frame::parse(turn.into()).unwrap(), attachments).unwrap() == sent);
     size
 }
 
@@ -409,9 +409,9 @@ proptest! {
     fn a_wrong_reference_is_an_error_or_a_slice(consumer in key(), table in vec(any::<u8>(), 0..12)) {
         let mut ends: (Encoder, Decoder) = Default::default();
         transmit(&mut ends, vec![deliver(consumer, [Bytes::new()]), append(vec![1; MIN_ATTACHMENT].into())]);
-        let (mut turn, attachments) = ends.0.encode(vec![deliver(consumer, [Bytes::new()])]);
+        let mut turn = warren_peer::turns::encode_plain([deliver(consumer, [Bytes::new()])]);
         turn.messages[0].bodies = table.into();
-        for (_, message) in ends.1.decode(turn, attachments).unwrap_or_default() {
+        for (_, message) in ends.1.decode(turn.into(), Vec::new()).unwrap_or_default() {
             let QueueMessage::ToEntry(_, ToEntry::Deliver { deliveries, .. }) = message else { panic!() };
             prop_assert!(deliveries[0].message.body.iter().all(|byte| *byte == 1));
         }
@@ -544,4 +544,75 @@ fn a_batch_costs_a_few_bytes_per_message() {
     let turn =
         send(vec![(QueueId(1), QueueMessage::ToEntry(Epoch(1), ToEntry::Deliver { deliveries, floor: Offset(0) }))]);
     assert!(turn.len() < 1000 * 105, "{} bytes", turn.len());
+}
+
+fn block() -> impl Strategy<Value = QueueMessage> {
+    (session(), any::<u64>(), 0..3u64, vec(message(), 1..6)).prop_map(|(session, floor, prev, messages)| {
+        let messages = messages.into_iter().map(|it| Message { envelope: Envelope::default().encode(), ..it });
+        let messages = [3, 4, 6, 300, 301].into_iter().zip(messages).collect();
+        QueueMessage::ToLeader(Epoch(prev), ToLeader::Publish { session, floor, prev, messages }.packed())
+    })
+}
+
+fn turn() -> impl Strategy<Value = Vec<(QueueId, QueueMessage)>> {
+    let acked = vec(offset(), 0..40).prop_map(|offsets| {
+        QueueMessage::ToLeader(Epoch(1), ToLeader::Settle { offsets, reason: SettleReason::Acked })
+    });
+    let queue = prop_oneof![0..3u64, any::<u64>()].prop_map(QueueId);
+    vec((queue, prop_oneof![20 => queue_message(), 1 => block(), 1 => acked]), 1..4)
+}
+
+/// Checks that the direct and the generated decoder accept the same input, and returns their result.
+fn decode_both_ways(turn: Bytes) -> Option<Vec<(QueueId, QueueMessage)>> {
+    let generated = <wire::Turn as prost::Message>::decode(turn.clone()).map(Frame::from);
+    let [direct, generated] =
+        [Frame::parse(turn), generated].map(|frame| Decoder::default().decode(frame.ok()?, Vec::new()).ok());
+    assert_eq!(direct, generated);
+    direct
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_direct_and_the_generated_codec_read_each_other(sent in turn()) {
+        let mut direct = Vec::new();
+        Encoder::default().encode(sent.clone(), Vec::new(), &mut direct);
+        for turn in [direct.into(), send(sent.clone())] {
+            prop_assert_eq!(&decode_both_ways(turn).unwrap(), &sent);
+        }
+    }
+
+    #[test]
+    fn both_decoders_agree_on_damaged_turns(sent in turn(), damage in vec(any::<(usize, u8)>(), 20)) {
+        for turn in sent.into_iter().map(|message| send(vec![message])) {
+            for (at, byte) in damage.iter().map(|(at, byte)| (at % turn.len(), *byte)) {
+                for replacement in [byte, turn[at] ^ (1 << (byte % 8))] {
+                    decode_both_ways([&turn[..at], &[replacement], &turn[at + 1..]].concat().into());
+                }
+                decode_both_ways(turn.slice(..at));
+            }
+        }
+    }
+}
+
+#[test]
+fn unknown_and_repeated_fields_are_decoded_as_protobuf_specifies() {
+    let (queue, message) = append(Bytes::from_static(b"entry"));
+    let usual = prost::Message::encode_to_vec(&messages::encode(queue, message));
+    let unknown = [0xf8, 0x07, 1];
+    // An unknown field, another queue, and a second `append` that is merged into the first.
+    for extra in [&unknown[..], &[0x08, 9], &[0x1a, 2, 0x18, 7]] {
+        let field = [&[0x12, (usual.len() + extra.len()) as u8], &usual[..], extra].concat();
+        assert_eq!(decode_both_ways([&field[..], &unknown, &field].concat().into()).unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn lengths_are_correct_where_their_varints_grow() {
+    for length in (0..200).chain(MIN_ATTACHMENT - 100..MIN_ATTACHMENT) {
+        let (sent, mut direct) = (vec![append(vec![7; length].into())], Vec::new());
+        Encoder::default().encode(sent.clone(), Vec::new(), &mut direct);
+        assert!(direct == send(sent), "an entry of {length} bytes");
+    }
 }

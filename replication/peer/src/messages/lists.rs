@@ -9,7 +9,7 @@ use warren_replication::step::PublishedBlock;
 use warren_replication::types::{Confirm, Offset, Session};
 
 use super::MessageError;
-use super::fields::{key_in, key_out, session_in, session_out};
+use super::fields::{key_in, key_out, session_out};
 use crate::link as wire;
 use crate::table::{Packer, Rows, Table, Unpacker};
 
@@ -22,8 +22,12 @@ const RESERVED: u64 = 4;
 
 pub(super) fn offsets_out(offsets: &[Offset]) -> Bytes {
     let mut table = Table::with_rows(offsets.len());
-    offsets.iter().for_each(|offset| table.delta(offset.0));
+    write_offsets(&mut table, offsets);
     table.finish()
+}
+
+pub(super) fn write_offsets(table: &mut Table, offsets: &[Offset]) {
+    offsets.iter().for_each(|offset| table.delta(offset.0));
 }
 
 pub(super) fn offsets_in(table: &[u8]) -> Result<Vec<Offset>, MessageError> {
@@ -46,36 +50,43 @@ pub(super) fn declined_in(declined: wire::Declined) -> Result<Declined, MessageE
 
 pub(super) fn sequences_out(session: Session, ranges: impl ExactSizeIterator<Item = (u64, u64)>) -> wire::Sequences {
     let mut table = Table::with_rows(ranges.len());
+    write_ranges(&mut table, ranges);
+    wire::Sequences { session: Some(session_out(session)), ranges: table.finish(), ..wire::Sequences::default() }
+}
+
+pub(super) fn write_ranges(table: &mut Table, ranges: impl Iterator<Item = (u64, u64)>) {
     for (first, last) in ranges {
         table.delta(first);
         table.delta(last);
     }
-    wire::Sequences { session: Some(session_out(session)), ranges: table.finish(), ..wire::Sequences::default() }
 }
 
 pub(super) fn confirms_out(session: Session, confirms: &[Confirm]) -> wire::Sequences {
     let mut offsets = Table::with_rows(confirms.len());
-    confirms.iter().for_each(|confirm| offsets.delta(confirm.offset.map_or(0, |offset| offset.0.wrapping_add(1))));
+    write_confirmed_offsets(&mut offsets, confirms);
     wire::Sequences { offsets: offsets.finish(), ..sequences_out(session, confirms.iter().map(Confirm::range)) }
 }
 
-pub(super) fn confirms_in(mut sequences: wire::Sequences) -> Result<ToEntry, MessageError> {
-    let table = std::mem::take(&mut sequences.offsets);
-    let (mut offsets, (session, ranges)) = (Rows::new(&table), sequences_in(sequences)?);
-    let confirms = ranges.into_iter().map(|(first, last)| {
-        let offset = if table.is_empty() { None } else { offsets.delta()?.checked_sub(1).map(Offset) };
-        Ok(Confirm { first, last, offset })
-    });
-    Ok(ToEntry::Confirmed { session, confirms: confirms.collect::<Result<_, MessageError>>()? })
+pub(super) fn write_confirmed_offsets(table: &mut Table, confirms: &[Confirm]) {
+    confirms.iter().for_each(|confirm| table.delta(confirm.offset.map_or(0, |offset| offset.0.wrapping_add(1))));
 }
 
-pub(super) fn sequences_in(sequences: wire::Sequences) -> Result<(Session, Vec<(u64, u64)>), MessageError> {
-    let mut rows = Rows::new(&sequences.ranges);
-    let mut ranges = Vec::new();
+pub(super) fn confirms_in(ranges: &[u8], offsets: &[u8]) -> Result<Vec<Confirm>, MessageError> {
+    let has_offsets = !offsets.is_empty();
+    let (mut ranges, mut offsets, mut confirms) = (Rows::new(ranges), Rows::new(offsets), Vec::with_capacity(1));
+    while !ranges.is_empty() {
+        let offset = if has_offsets { offsets.delta()?.checked_sub(1).map(Offset) } else { None };
+        confirms.push(Confirm { first: ranges.delta()?, last: ranges.delta()?, offset });
+    }
+    Ok(confirms)
+}
+
+pub(super) fn ranges_in(table: &[u8]) -> Result<Vec<(u64, u64)>, MessageError> {
+    let (mut rows, mut ranges) = (Rows::new(table), Vec::with_capacity(1));
     while !rows.is_empty() {
         ranges.push((rows.delta()?, rows.delta()?));
     }
-    Ok((session_in(sequences.session)?, ranges))
+    Ok(ranges)
 }
 
 pub(super) fn block_out(PublishedBlock { session, floor, prev, runs, block }: PublishedBlock) -> wire::Publish {
@@ -83,9 +94,14 @@ pub(super) fn block_out(PublishedBlock { session, floor, prev, runs, block }: Pu
     wire::Publish { session, floor, prev, table: ranges, payload: block.into_bytes() }
 }
 
-pub(super) fn block_in(publish: wire::Publish) -> Result<PublishedBlock, MessageError> {
-    let wire::Publish { session, floor, prev, table, payload } = publish;
-    let (session, runs) = sequences_in(wire::Sequences { session, ranges: table, ..wire::Sequences::default() })?;
+pub(super) fn block_in(
+    session: Session,
+    floor: u64,
+    prev: u64,
+    runs: &[u8],
+    payload: Bytes,
+) -> Result<PublishedBlock, MessageError> {
+    let runs = ranges_in(runs)?;
     let block = Block::parse(payload).map_err(|malformed| MessageError(malformed.0))?;
     let counted = runs.iter().try_fold((0, 0), |(count, before), &(first, last)| {
         (before < first && first <= last && last < u64::MAX).then(|| (count + (last - first) + 1, last))
@@ -132,36 +148,42 @@ fn consumer_in(rows: &mut Rows<'_>, flags: u64, last: &mut Option<ConsumerKey>) 
 }
 
 pub(super) fn deliveries_out(deliveries: &[Delivery]) -> wire::Deliveries {
-    let weight = deliveries.iter().map(|delivery| delivery.message.weight()).sum();
-    let mut packer = Packer::new(deliveries.len(), weight);
+    let (mut table, mut packer) = (Table::with_rows(deliveries.len()), Packer::new(deliveries.len()));
+    write_deliveries(&mut table, &mut packer, deliveries);
+    wire::Deliveries { table: table.finish(), payload: packer.finish(), floor: 0 }
+}
+
+pub(super) fn write_deliveries<'a>(table: &mut Table, packer: &mut Packer<'a>, deliveries: &'a [Delivery]) {
     let mut last = None;
     for delivery in deliveries {
         let same = last == Some(delivery.consumer);
         let flags = if same { SAME_CONSUMER } else { 0 }
             | if delivery.redelivered { REDELIVERED } else { 0 }
             | if delivery.reservation.is_some() { RESERVED } else { 0 };
-        packer.message(flags, &delivery.message);
+        packer.message(table, flags, &delivery.message);
         if !same {
-            packer.table.consumer(&delivery.consumer);
+            table.consumer(&delivery.consumer);
         }
         last = Some(delivery.consumer);
-        packer.table.delta(delivery.offset.0);
-        packer.table.number(u64::from(delivery.count));
+        table.delta(delivery.offset.0);
+        table.number(u64::from(delivery.count));
         if let Some(Reservation { number, floor }) = delivery.reservation {
-            packer.table.number(number);
-            packer.table.number(floor);
+            table.number(number);
+            table.number(floor);
         }
     }
-    let (table, payload) = packer.finish();
-    wire::Deliveries { table, payload, floor: 0 }
 }
 
 pub(super) fn deliveries_in(deliveries: wire::Deliveries) -> Result<Vec<Delivery>, MessageError> {
-    let mut unpacker = Unpacker::new(&deliveries.table, deliveries.payload);
-    let mut found = Vec::with_capacity(unpacker.capacity(4));
+    read_deliveries(Unpacker::new(&deliveries.table, &deliveries.payload))
+}
+
+pub(super) fn read_deliveries(mut unpacker: Unpacker<'_>) -> Result<Vec<Delivery>, MessageError> {
+    // The first row is as long as seven others, because it has a consumer and a route.
+    let mut found: Vec<Delivery> = Vec::with_capacity(unpacker.capacity(4).saturating_sub(6).max(1));
     let mut last = None;
     while !unpacker.rows.is_empty() {
-        let (flags, message): (u64, Message) = unpacker.message()?;
+        let (flags, message) = unpacker.message(found.last().map(|last| &last.message))?;
         found.push(Delivery {
             consumer: consumer_in(&mut unpacker.rows, flags, &mut last)?,
             offset: Offset(unpacker.rows.delta()?),
@@ -180,22 +202,21 @@ pub(super) fn deliveries_in(deliveries: wire::Deliveries) -> Result<Vec<Delivery
 }
 
 pub(super) fn read_out(consumer: ConsumerKey, next: Offset, messages: &[(Offset, Message)]) -> wire::Read {
-    let weight = messages.iter().map(|(_, message)| message.weight()).sum();
-    let mut packer = Packer::new(messages.len(), weight);
+    let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
     for (offset, message) in messages {
-        packer.table.delta(offset.0);
-        packer.message(0, message);
+        table.delta(offset.0);
+        packer.message(&mut table, 0, message);
     }
-    let (table, payload) = packer.finish();
+    let (table, payload) = (table.finish(), packer.finish());
     wire::Read { consumer: Some(key_out(consumer)), next: next.0, table, payload }
 }
 
 pub(super) fn read_in(read: wire::Read) -> Result<ToEntry, MessageError> {
-    let mut unpacker = Unpacker::new(&read.table, read.payload);
+    let mut unpacker = Unpacker::new(&read.table, &read.payload);
     let mut messages = Vec::with_capacity(unpacker.capacity(3));
     while !unpacker.rows.is_empty() {
         let offset = Offset(unpacker.rows.delta()?);
-        messages.push((offset, unpacker.message()?.1));
+        messages.push((offset, unpacker.message(messages.last().map(|(_, last)| last))?.1));
     }
     unpacker.finish()?;
     Ok(ToEntry::Read { consumer: key_in(read.consumer)?, next: Offset(read.next), messages })

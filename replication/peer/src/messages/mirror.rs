@@ -99,6 +99,6 @@ pub(super) fn decode_mirror(epoch: Epoch, kind: Kind) -> Result<MirrorMessage, M
     })
 }
 
-fn position(epoch: u64, index: u64) -> Position {
+pub(super) fn position(epoch: u64, index: u64) -> Position {
     Position { epoch: Epoch(epoch), index: Index(index) }
 }

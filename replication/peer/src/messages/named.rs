@@ -7,7 +7,7 @@ use warren_replication::types::Offset;
 
 use super::MessageError;
 use crate::link as wire;
-use crate::table::{Packer, Unpacker};
+use crate::table::{Packer, Table, Unpacker};
 
 pub(super) fn numbered_out(request: u64, value: &impl Serialize) -> wire::Numbered {
     // Only sequences of unknown length fail to encode, and these types have none.
@@ -20,25 +20,26 @@ pub(super) fn numbered_in<T: DeserializeOwned>(numbered: &wire::Numbered) -> Res
 
 pub(super) fn fetched_out(request: u64, mut fetched: Fetched) -> wire::StreamFetched {
     let messages = std::mem::take(&mut fetched.messages);
-    let mut packer = Packer::new(messages.len(), messages.iter().map(|stored| stored.message.weight()).sum());
+    let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
     let mut time = 0;
     for stored in &messages {
-        packer.table.delta(stored.offset.0);
-        packer.table.number(stored.time.wrapping_sub(std::mem::replace(&mut time, stored.time)));
-        packer.message(0, &stored.message);
+        table.delta(stored.offset.0);
+        table.number(stored.time.wrapping_sub(std::mem::replace(&mut time, stored.time)));
+        packer.message(&mut table, 0, &stored.message);
     }
-    let (table, payload) = packer.finish();
+    let (table, payload) = (table.finish(), packer.finish());
     wire::StreamFetched { head: Some(numbered_out(request, &fetched)), table, payload }
 }
 
 pub(super) fn fetched_in(fetched: wire::StreamFetched) -> Result<ToEntry, MessageError> {
     let head = fetched.head.ok_or(MessageError("a fetch without its number"))?;
-    let mut unpacker = Unpacker::new(&fetched.table, fetched.payload);
+    let mut unpacker = Unpacker::new(&fetched.table, &fetched.payload);
     let (mut messages, mut time) = (Vec::with_capacity(unpacker.capacity(4)), 0u64);
     while !unpacker.rows.is_empty() {
         let offset = Offset(unpacker.rows.delta()?);
         time = time.wrapping_add(unpacker.rows.number()?);
-        messages.push(Stored { offset, time, message: unpacker.message()?.1 });
+        let (_, message) = unpacker.message(messages.last().map(|last: &Stored| &last.message))?;
+        messages.push(Stored { offset, time, message });
     }
     unpacker.finish()?;
     Ok(ToEntry::Fetched { request: head.request, fetched: Box::new(Fetched { messages, ..numbered_in(&head)? }) })

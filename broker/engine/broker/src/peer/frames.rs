@@ -1,6 +1,6 @@
 //! A link's stream in plain frames: [`PREFACE`] in both directions, then the messages of `link.proto`, each preceded by
-//! a 32-bit length and followed by its attachments. Empty messages are keep-alives. Each end needs one task, whereas
-//! gRPC needs three.
+//! a 32-bit length and followed by its attachments. Empty messages are keep-alives. A turn passes through one task
+//! at each end, whereas gRPC needs three.
 
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf, split};
-use tokio::task::yield_now;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::{Instant, Interval, timeout};
 use tokio_stream::StreamExt;
 use tonic::Status;
-use warren_peer::link::{LinkAnswer, Turn};
-use warren_peer::turns::Encoder;
+use warren_membership::clock::ticks;
+use warren_peer::link::LinkAnswer;
+use warren_peer::turns::{Encoder, Frame};
 use warren_trust::Stream;
 
 use super::incoming::Incoming;
@@ -47,9 +48,14 @@ impl Watchdog {
     /// Returns when the peer has been silent for the keep-alive timeout. It counts checks instead of elapsed time, so
     /// that a process that was suspended does not blame its peer. It reports when a shorter silence begins and ends.
     async fn expired(&self, config: &LinkConfig, report_stall: impl Fn(bool)) -> io::Error {
-        let (mut checks, mut silent) = (keep_alives(config), 0);
+        let (mut checks, mut checked, mut silent) = (ticks(config.keep_alive), Instant::now(), 0);
         while config.keep_alive * silent < config.keep_alive_timeout {
             checks.tick().await;
+            // The first tick is immediate, and a late one may be followed closely by the next.
+            if checked.elapsed() < config.keep_alive / 2 {
+                continue;
+            }
+            checked = Instant::now();
             let was_stalled = silent >= STALL_CHECKS;
             silent = if self.is_silent.swap(true, Relaxed) && self.is_listening.load(Relaxed) { silent + 1 } else { 0 };
             if was_stalled != (silent >= STALL_CHECKS) {
@@ -58,12 +64,6 @@ impl Watchdog {
         }
         io::Error::new(io::ErrorKind::TimedOut, format!("silent for {:?}", config.keep_alive_timeout))
     }
-}
-
-fn keep_alives(config: &LinkConfig) -> Interval {
-    let mut keep_alives = interval_at(Instant::now() + config.keep_alive, config.keep_alive);
-    keep_alives.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    keep_alives
 }
 
 struct Reader<'a> {
@@ -77,19 +77,23 @@ impl Reader<'_> {
         self.from.read_exact(&mut preface).await.is_ok() && preface == *PREFACE
     }
 
+    async fn next<M: Message + Default>(&mut self, max_len: usize) -> io::Result<M> {
+        Ok(M::decode(self.frame(max_len).await?)?)
+    }
+
     /// Reads the next message. Each message has its own allocation, so that retaining a slice of it keeps no other
     /// message in memory.
-    async fn next<M: Message + Default>(&mut self, max_len: usize) -> io::Result<M> {
+    async fn frame(&mut self, max_len: usize) -> io::Result<Bytes> {
         self.watchdog.is_listening.store(true, Relaxed);
         let length = self.from.read_u32().await? as usize;
-        Ok(M::decode(self.bytes(length, max_len).await?)?)
+        self.bytes(length, max_len).await
     }
 
     /// The next turn, with its attachments.
-    async fn turn(&mut self) -> io::Result<(Turn, Vec<Bytes>)> {
-        let turn: Turn = self.next(MAX_MESSAGE_BYTES).await?;
+    async fn turn(&mut self) -> io::Result<(Frame, Vec<Bytes>)> {
+        let turn = Frame::parse(self.frame(MAX_MESSAGE_BYTES).await?)?;
         let (mut attachments, mut remaining) = (Vec::new(), MAX_MESSAGE_BYTES);
-        for attachment in &turn.attachments {
+        for attachment in &turn.rest.attachments {
             let bytes = self.bytes(usize::try_from(attachment.length).unwrap_or(usize::MAX), remaining).await?;
             remaining -= bytes.len();
             attachments.push(bytes);
@@ -122,15 +126,21 @@ struct Writer {
 
 impl Writer {
     async fn send(&mut self, message: impl Message) -> io::Result<()> {
-        self.send_with(message, &[]).await
+        self.send_with(move |buffer| {
+            buffer.reserve(message.encoded_len());
+            message.encode(buffer)?;
+            Ok(Vec::new())
+        })
+        .await
     }
 
-    async fn send_with(&mut self, message: impl Message, attachments: &[Bytes]) -> io::Result<()> {
-        let length = message.encoded_len();
-        self.buffer.reserve(4 + length);
-        self.buffer.put_u32(u32::try_from(length).map_err(io::Error::other)?);
-        message.encode(&mut self.buffer)?;
-        drop(message);
+    /// Sends the message that `encode` appends to the buffer, and the attachments that it returns.
+    async fn send_with(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> io::Result<Vec<Bytes>>) -> io::Result<()> {
+        self.buffer.put_u32(0);
+        let start = self.buffer.len();
+        let attachments = encode(&mut self.buffer)?;
+        let length = u32::try_from(self.buffer.len() - start).map_err(io::Error::other)?;
+        self.buffer[start - 4..start].copy_from_slice(&length.to_be_bytes());
         if attachments.is_empty() {
             self.to.write_all(&self.buffer).await?;
         } else {
@@ -169,15 +179,18 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
     };
     let welcome = timeout(config.handshake, welcome).await.map_err(silent)??;
     let (waiting, turns) = outgoing.queue();
-    let sending = send_turns(writer, turns, config, welcome.accepts_attachments);
+    let sending = send_turns(writer, turns, ticks(config.keep_alive), welcome.accepts_attachments);
     let receiving = async {
         loop {
             read_answer(&mut reader).await?;
         }
     };
     let transport = async {
+        // In its own task, a turn polls neither the reader nor the watchdog and the signals that end the stream.
+        // Dropping the set aborts the task.
+        let mut sender = JoinSet::from_iter([sending]);
         tokio::select! {
-            ended = sending => ended,
+            Some(ended) = sender.join_next() => ended.map_err(io::Error::from)?,
             ended = receiving => ended,
             error = watchdog.expired(config, |_| {}) => Err(error.into()),
         }
@@ -189,10 +202,10 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
 async fn send_turns(
     mut writer: Writer,
     mut turns: Turns,
-    config: &LinkConfig,
+    mut keep_alives: Interval,
     has_attachments: bool,
 ) -> Result<Infallible, DialError> {
-    let (mut keep_alives, mut encoder, mut splitter) = (keep_alives(config), Encoder::default(), Splitter::default());
+    let (mut encoder, mut splitter) = (Encoder::default(), Splitter::default());
     loop {
         let (messages, direct) = tokio::select! {
             outbound = turns.next(), if splitter.has_room() => match outbound.ok_or(DialError::Ended)? {
@@ -216,8 +229,7 @@ async fn send_turns(
                 (Vec::new(), Vec::new())
             }
         };
-        let (turn, attachments) = encoder.encode(messages);
-        writer.send_with(Turn { direct, ..turn }, &attachments).await?;
+        writer.send_with(|buffer| Ok(encoder.encode(messages, direct, buffer))).await?;
     }
 }
 
@@ -250,17 +262,17 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
             let mut joiner = Joiner::default();
             loop {
                 let (turn, attachments) = reader.turn().await?;
-                if turn.part.is_empty() {
+                if turn.rest.part.is_empty() {
                     incoming.take(turn, attachments).await?;
-                } else if let Some(turn) = joiner.add(&turn)? {
-                    incoming.take(turn, Vec::new()).await?;
+                } else if let Some(turn) = joiner.add(&turn.rest)? {
+                    incoming.take(turn.into(), Vec::new()).await?;
                 } else {
                     yield_now().await;
                 }
             }
         };
         let sending = async {
-            let mut keep_alives = keep_alives(config);
+            let mut keep_alives = ticks(config.keep_alive);
             loop {
                 keep_alives.tick().await;
                 writer.send(LinkAnswer::default()).await?;

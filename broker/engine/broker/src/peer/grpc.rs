@@ -52,7 +52,7 @@ impl Link for Service {
         let _ = answers.try_send(Ok(welcome));
         let listening = async move {
             while let Some(turn) = turns.message().await? {
-                incoming.take(turn, Vec::new()).await?;
+                incoming.take(turn.into(), Vec::new()).await?;
             }
             Ok(())
         };

@@ -8,7 +8,7 @@ use tonic::Status;
 use warren_peer::link::direct::Kind;
 use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
-use warren_peer::turns::Decoder;
+use warren_peer::turns::{Decoder, Frame};
 use warren_peer::{direct, messages};
 use warren_replication::types::{NodeId, Process};
 
@@ -46,9 +46,9 @@ impl Incoming {
 
     /// Passes a turn's messages to the shards. Waits while the link is not up or the window is full. Nothing is read
     /// meanwhile, which applies backpressure to the peer.
-    pub(super) async fn take(&mut self, mut turn: Turn, attachments: Vec<Bytes>) -> Result<(), Status> {
-        if !turn.direct.is_empty() {
-            self.take_unqueued(std::mem::take(&mut turn.direct)).await?;
+    pub(super) async fn take(&mut self, mut turn: Frame, attachments: Vec<Bytes>) -> Result<(), Status> {
+        if !turn.rest.direct.is_empty() {
+            self.take_unqueued(std::mem::take(&mut turn.rest.direct)).await?;
         }
         let Self { links, from, stream, changed, window, decoder } = self;
         let mut decoded = decoder.decode(turn, attachments).map_err(invalid)?;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder, ExponentialBuilder};
@@ -193,48 +193,49 @@ impl Stream for Turns {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Outbound>> {
         let this = &mut *self;
+        let mut turn = Outbound::default();
         if this.pending.is_empty() && this.pending_direct.is_empty() {
-            match this.receiver.poll_recv(context) {
-                Poll::Ready(Some(batch)) => this.take(batch),
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => return Poll::Pending,
-            }
+            let Some(batch) = ready!(this.receiver.poll_recv(context)) else { return Poll::Ready(None) };
+            this.take(batch, &mut turn);
         }
-        let mut turn = Outbound { messages: Vec::with_capacity(this.pending.len()), ..Outbound::default() };
-        let mut weight = 0;
         loop {
             if let Some(message) = this.pending_direct.front() {
-                weight += message.encoded_len();
-                if weight > TURN_BYTES && !turn.direct.is_empty() {
+                turn.weight += message.encoded_len();
+                if turn.weight > TURN_BYTES && !turn.direct.is_empty() {
                     break;
                 }
                 turn.direct.extend(this.pending_direct.pop_front());
-                continue;
-            }
-            let Some((_, message)) = this.pending.front() else {
-                match this.receiver.try_recv() {
-                    Ok(batch) => this.take(batch),
-                    Err(_) => break,
+            } else if let Some((_, message)) = this.pending.front() {
+                turn.weight += messages::weight(message);
+                if turn.weight > TURN_BYTES && !(turn.messages.is_empty() && turn.direct.is_empty()) {
+                    break;
                 }
-                continue;
-            };
-            weight += messages::weight(message);
-            if weight > TURN_BYTES && !(turn.messages.is_empty() && turn.direct.is_empty()) {
+                turn.messages.extend(this.pending.pop_front());
+            } else if let Ok(batch) = this.receiver.try_recv() {
+                this.take(batch, &mut turn);
+            } else {
                 break;
             }
-            turn.messages.extend(this.pending.pop_front());
         }
-        this.progress.record_sent(weight);
-        Poll::Ready(Some(Outbound { weight, ..turn }))
+        this.progress.record_sent(turn.weight);
+        Poll::Ready(Some(turn))
     }
 }
 
 impl Turns {
-    fn take(&mut self, (messages, weight): Batch) {
+    /// Adds a whole batch to the turn if it fits, and otherwise makes it pending. No older message may be pending.
+    fn take(&mut self, (messages, weight): Batch, turn: &mut Outbound) {
         self.progress.bytes.fetch_sub(weight, Relaxed);
         match messages {
-            Payload::Queues(messages) if self.pending.is_empty() => self.pending = messages.into(),
-            Payload::Queues(messages) => self.pending.extend(messages),
+            Payload::Queues(messages) if turn.weight + weight > TURN_BYTES => self.pending = messages.into(),
+            Payload::Queues(messages) => {
+                turn.weight += weight;
+                if turn.messages.is_empty() {
+                    turn.messages = messages;
+                } else {
+                    turn.messages.extend(messages);
+                }
+            }
             Payload::Direct(messages) => self.pending_direct.extend(messages),
         }
     }
