@@ -124,6 +124,7 @@ impl Logs {
         }
         let inline = bytes - frame.map_or(0, |_| large);
         let mut builder = BatchBuilder::new(self, inline + writes.len() * PER_WRITE, frame, writer.format >= FORMAT_4)?;
+        builder.changed.reserve(writes.len());
         for (queue, write) in writes {
             builder.add(*queue, write.as_ref())?;
         }

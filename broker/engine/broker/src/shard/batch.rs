@@ -13,7 +13,7 @@ pub struct Batch {
     requests: Vec<(QueueId, Local)>,
     /// The index of the request into which the next one of the same queue and kind may be merged.
     open: FxHashMap<(QueueId, Kind), usize>,
-    /// The entry of `open` that was used last. Most requests of one read go to the same queue.
+    /// The same for the latest request. It enters `open` only when a different one follows, so most reads need no map.
     last: Option<((QueueId, Kind), usize)>,
 }
 
@@ -109,10 +109,15 @@ impl Batch {
         let key = (queue, kind);
         let index = match self.last {
             Some((last, index)) if last == key => index,
-            _ => *self.open.entry(key).or_insert_with(|| {
-                self.requests.push((queue, new()));
-                self.requests.len() - 1
-            }),
+            last => {
+                if let Some((last, index)) = last {
+                    self.open.insert(last, index);
+                }
+                self.open.get(&key).copied().unwrap_or_else(|| {
+                    self.requests.push((queue, new()));
+                    self.requests.len() - 1
+                })
+            }
         };
         self.last = Some((key, index));
         &mut self.requests[index].1

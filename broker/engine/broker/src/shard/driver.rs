@@ -271,7 +271,7 @@ impl Driver {
         }
         self.shard.merge_partitions(&mut self.effects);
         let Effects {
-            writes,
+            mut writes,
             ticket,
             to_store,
             to_disk,
@@ -291,8 +291,11 @@ impl Driver {
             self.readers.expect_reads();
         }
         if !writes.is_empty() {
+            // A copy of the exact size costs less than growing a new list in every turn.
+            let writes = writes.split_off(0);
             self.commit.submit(Submission { shard: self.number, ticket, writes, to_store, to_disk });
         }
+        self.effects.writes = reusable(writes);
         self.send(&mut messages);
         self.reply(&mut replies);
         (self.effects.messages, self.effects.replies) = (reusable(messages), reusable(replies));
@@ -368,7 +371,7 @@ impl Driver {
         while let Some(&(connection, ..)) = rest.as_slice().first() {
             let run = rest.as_slice().iter().take_while(|(to, ..)| *to == connection).count();
             let events = rest.by_ref().take(run).map(|(_, channel, event)| (channel, event));
-            self.replies.entry(connection).or_default().extend(events);
+            self.replies.entry(connection).or_insert_with(|| Vec::with_capacity(run)).extend(events);
         }
         self.has_many_clients |= self.replies.len() > 2;
         // Confirms are few and unblock publishers, so they should not wait behind deliveries. Tokio runs the task that
