@@ -1,8 +1,7 @@
 //! The frames that the server sends.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use crc_fast::{CrcAlgorithm, Digest};
-use warren_buffer::{SHARE_FROM, WriteBuffer};
+use warren_buffer::{SHARE_FROM, WriteBuffer, crc32};
 
 use crate::code::{Code, Key, RESPONSE};
 
@@ -297,15 +296,13 @@ impl Output {
             };
             if bytes.len() >= SHARE_FROM { shared.push((out.len(), bytes)) } else { out.put_slice(&bytes) }
         }
-        let (mut digest, mut from) = (Digest::new(CrcAlgorithm::Crc32IsoHdlc), start);
-        for (place, bytes) in &shared {
-            digest.update(&out[std::mem::replace(&mut from, *place)..*place]);
-            digest.update(bytes);
-        }
-        digest.update(&out[from..]);
-        let size = digest.get_amount() as usize;
+        let (mut from, rest) = (start, shared.last().map_or(start, |(place, _)| *place));
+        let pieces =
+            shared.iter().flat_map(|(place, bytes)| [&out[std::mem::replace(&mut from, *place)..*place], &bytes[..]]);
+        let crc = crc32(&mut pieces.chain([&out[rest..]]));
+        let size = out.len() - start + shared.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         patch(out, frame, (start - frame - 4 + size) as u32);
-        patch(out, checksum, digest.finalize() as u32);
+        patch(out, checksum, crc);
         patch(out, checksum + 4, size as u32);
         let mut taken = 0;
         for (place, bytes) in shared {
