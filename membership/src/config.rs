@@ -73,7 +73,7 @@ pub struct AutomaticRebalance {
 pub struct Timing {
     /// The duration of a node lease (§6.7).
     pub lease: Duration,
-    /// How often the Raft leader sends a heartbeat when it has nothing else to send.
+    /// The longest interval between two requests of the Raft leader to a voter. It must be shorter than `raft_lease`.
     pub heartbeat: Duration,
     /// The Raft lease: how long a node rejects vote requests after its last contact with the leader. It delays the
     /// election after a leader dies, so it is short; `silence` protects a live leader.
@@ -102,7 +102,7 @@ impl Default for Timing {
     fn default() -> Self {
         Self {
             lease: Duration::from_millis(600),
-            heartbeat: Duration::from_millis(50),
+            heartbeat: Duration::from_millis(75),
             raft_lease: Duration::from_millis(100),
             silence: Duration::from_millis(1_500),
             gossip: Duration::from_millis(100),

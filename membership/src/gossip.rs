@@ -9,6 +9,7 @@
 //! minutes, because every message lists them.
 
 mod parts;
+mod records;
 pub(crate) mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,7 @@ use warren_store::ClusterId;
 use crate::config::{MembershipConfig, Timing};
 use crate::usage::Usage;
 use crate::watermarks::{Start, Watermark, Watermarks};
+use records::Records;
 
 const RECORD: &str = "node";
 const LOAD: &str = "load";
@@ -148,6 +150,7 @@ pub(crate) struct Gossip {
     own: parking_lot::Mutex<Record>,
     roster: watch::Receiver<Arc<Roster>>,
     last_records: Arc<LastRecords>,
+    records: parking_lot::Mutex<Records>,
     /// The largest number of parts that usage was split into so far.
     usage_parts: AtomicUsize,
 }
@@ -203,6 +206,7 @@ impl Gossip {
             own: parking_lot::Mutex::new(record),
             roster,
             last_records,
+            records: parking_lot::Mutex::default(),
             usage_parts: AtomicUsize::new(1),
         })
     }
@@ -273,11 +277,10 @@ impl Gossip {
 
     /// The latest reports of a cluster's processes, including those that exited recently.
     pub(crate) async fn reports(&self, key: &str, cluster: Option<ClusterId>) -> Vec<(Process, String)> {
-        let parse = |state: &NodeState| {
-            let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
-            Some((record.process(), state.get(key)?.to_owned()))
+        let report = |record: &Record, state: &NodeState| {
+            Some((record.process(), state.get(key).filter(|_| record.cluster() == cluster)?.to_owned()))
         };
-        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(parse).collect()).await
+        self.select(report).await
     }
 
     /// Publishes the weights of the queues that this node leads.
@@ -287,22 +290,17 @@ impl Gossip {
 
     /// The last heartbeat counter that this node has received from each of these processes.
     pub(crate) async fn heartbeats(&self, processes: &[Process]) -> BTreeMap<Process, u64> {
-        let heartbeat = |state: &NodeState| {
-            let process = from_json::<Record>(state.get(RECORD)?)?.process();
-            processes.contains(&process).then(|| (process, state.heartbeat().into()))
-        };
-        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(heartbeat).collect()).await
+        let all = self.select(|record, state| Some((record.process(), u64::from(state.heartbeat())))).await;
+        all.into_iter().filter(|(process, _)| processes.contains(process)).collect()
     }
 
     /// The weights of the queues that these processes lead.
     pub(crate) async fn weights(&self, processes: &[Process]) -> Weights {
-        let texts = |state: &NodeState| Some((state.get(RECORD)?.to_owned(), state.get(WEIGHTS)?.to_owned()));
-        let all: Vec<_> =
-            self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(texts).collect()).await;
-        let is_wanted =
-            |record: &str| from_json(record).is_some_and(|record: Record| processes.contains(&record.process()));
+        let text = |record: &Record, state: &NodeState| {
+            state.get(WEIGHTS).filter(|_| processes.contains(&record.process())).map(str::to_owned)
+        };
         let mut sum = Weights::default();
-        for weights in all.iter().filter(|(record, _)| is_wanted(record)).filter_map(|(_, text)| from_json(text)) {
+        for weights in self.select(text).await.iter().filter_map(|text| from_json(text)) {
             sum.merge(weights);
         }
         sum
@@ -325,15 +323,17 @@ impl Gossip {
 
     /// The watermarks of a cluster's nodes, merged from the announcements of all of them.
     pub(crate) async fn watermarks(&self, cluster: Option<ClusterId>) -> Watermarks {
-        let parse = |(id, state): (&ChitchatId, &NodeState)| {
-            let record = from_json::<Record>(state.get(RECORD)?).filter(|record| record.cluster() == cluster)?;
+        let parse = |record: &Record, state: &NodeState| {
+            if record.cluster() != cluster {
+                return None;
+            }
             let of_others: Watermarks = state.get(REMEMBERED).and_then(from_json).unwrap_or_default();
             let own = state.get(WATERMARK).and_then(from_json).unwrap_or(0);
-            let own = Watermark { process: record.process(), started: id.generation_id, sequence: own };
+            let own =
+                Watermark { process: record.process(), started: state.chitchat_id().generation_id, sequence: own };
             Some(((!record.in_doubt).then_some(own), of_others))
         };
-        let announced: Vec<_> =
-            self.handle.with_chitchat(|chitchat| chitchat.node_states().iter().filter_map(parse).collect()).await;
+        let announced = self.select(parse).await;
         let mut watermarks = Watermarks::default();
         announced.iter().flat_map(|(_, of_others)| of_others.iter()).for_each(|watermark| watermarks.note(watermark));
         // A node's own watermark is applied last, because it identifies the node's current disk. A node in doubt has
@@ -345,13 +345,10 @@ impl Gossip {
     /// Whether any node of the cluster remembers a newer state of this process's disk than it had at one of its starts.
     pub(crate) async fn knows_newer_disk(&self) -> bool {
         let own = self.own.lock().clone();
-        let is_newer = |state: &NodeState| {
-            let record = state.get(RECORD).and_then(from_json::<Record>);
-            let remembered = state.get(REMEMBERED).and_then(from_json::<Watermarks>);
-            record.is_some_and(|record| record.cluster == own.cluster)
-                && remembered.is_some_and(|it| it.is_rollback(own.process().member(), &own.starts))
+        let remembered = |record: &Record, state: &NodeState| {
+            state.get(REMEMBERED).filter(|_| record.cluster == own.cluster).and_then(from_json::<Watermarks>)
         };
-        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().any(is_newer)).await
+        self.select(remembered).await.iter().any(|it| it.is_rollback(own.process().member(), &own.starts))
     }
 
     /// Publishes the last known watermarks of the nodes that are down.
@@ -367,12 +364,11 @@ impl Gossip {
     /// The highest number of nodes that a live process of the cluster has announced.
     pub(crate) async fn size(&self, cluster: Option<ClusterId>) -> Option<usize> {
         let roster = self.roster.borrow().clone();
-        let announced = |state: &NodeState| {
-            let record = from_json::<Record>(state.get(RECORD)?)?;
-            from_json(state.get(SIZE)?)
+        let announced = |record: &Record, state: &NodeState| {
+            from_json::<usize>(state.get(SIZE)?)
                 .filter(|_| record.cluster() == cluster && roster.contains_key(&record.process()))
         };
-        self.handle.with_chitchat(|chitchat| chitchat.node_states().values().filter_map(announced).max()).await
+        self.select(announced).await.into_iter().max()
     }
 
     /// The highest cluster version that all of these processes support; 0 if one of them is missing from gossip.
@@ -402,6 +398,11 @@ impl Gossip {
         let ours = roster.values().filter(|seen| seen.record.cluster() == cluster);
         let outdated = ours.filter(|seen| remembered.is_rollback(seen.record.process().member(), &seen.starts()));
         outdated.map(|seen| (seen.record.name.clone(), seen.record.in_doubt)).collect()
+    }
+
+    /// Applies `select` to all known processes, including those that exited recently.
+    async fn select<T>(&self, select: impl Fn(&Record, &NodeState) -> Option<T>) -> Vec<T> {
+        self.handle.with_chitchat(|chitchat| self.records.lock().select(chitchat.node_states(), &select)).await
     }
 
     async fn set(&self, key: &str, value: String) {

@@ -140,6 +140,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     tokio::spawn(async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
     tokio::spawn(liveness::run(core.clone()));
     tokio::spawn(rollback::exchange_watermarks(core.clone()));
+    tokio::spawn(raft::heartbeats::run(core.clone()));
     tokio::spawn(elections::run(core.clone(), led));
     Ok(())
 }

@@ -8,30 +8,41 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use crate::raft_leader::Denied;
 
 /// The read index that a round has confirmed.
 type Confirmed = Result<u64, Denied>;
 
-/// The round that has not begun yet.
+/// The rounds of this node as the Raft leader.
 #[derive(Default)]
-pub(crate) struct Rounds(Mutex<Arc<OnceCell<Confirmed>>>);
+pub(crate) struct Rounds {
+    /// The round that has not begun yet.
+    next: Mutex<Arc<OnceCell<Confirmed>>>,
+    last_start: Mutex<Option<Instant>>,
+}
 
 impl Rounds {
+    /// When the latest round began.
+    pub(crate) fn last_start(&self) -> Option<Instant> {
+        *self.last_start.lock()
+    }
+
     /// The result of a round that begins after this call, and at most `delay` later. `confirm` runs that round, unless
     /// another caller's does.
     pub(crate) async fn join(&self, delay: Duration, confirm: impl Future<Output = Confirmed>) -> Confirmed {
-        let round = Arc::clone(&self.0.lock());
+        let round = Arc::clone(&self.next.lock());
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         let begin = || {
-            let mut next = self.0.lock();
+            let mut next = self.next.lock();
             // A caller that was cancelled may have begun this round already.
             if Arc::ptr_eq(&next, &round) {
                 *next = Arc::default();
             }
+            *self.last_start.lock() = Some(Instant::now());
             confirm
         };
         round.get_or_init(begin).await.clone()

@@ -6,15 +6,17 @@
 //! * [`history`]: the marks by which two logs are compared;
 //! * [`snapshots`]: the last snapshot of that state on disk;
 //! * [`network`]: Raft's RPCs to other nodes;
+//! * [`heartbeats`]: when the leader contacts its followers;
 //! * [`watermarks`]: the stored watermarks of the other nodes' disks;
 //! * [`settled_time`]: a time that the cluster has reached;
 //! * [`watched`]: the changes made by individual commands;
-//! * [`runtime`]: the minimum timeout of RPCs.
+//! * [`runtime`]: the minimum timeout of RPCs, and Raft's tick.
 //!
 //! Everything here runs on membership's own small runtime, so that a busy broker does not delay heartbeats.
 #![allow(clippy::result_large_err)] // openraft's traits prescribe its error types
 
 pub(crate) mod admission;
+pub(crate) mod heartbeats;
 pub(crate) mod history;
 pub(crate) mod log;
 pub(crate) mod machine;
@@ -78,6 +80,8 @@ pub(crate) fn config(cluster: &str, timing: &Timing) -> Result<Arc<Config>, open
         election_timeout_min: millis(timing.raft_lease.saturating_sub(Duration::from_millis(1))),
         // `elections.rs` decides when this node starts an election.
         enable_elect: false,
+        // `heartbeats.rs` sends them.
+        enable_heartbeat: false,
         // For one chunk of a snapshot, including its fsync at the receiver.
         install_snapshot_timeout: 10_000,
         snapshot_max_chunk_size: 1 << 20,

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
+use crate::clock;
+use crate::config::TICK;
+
 /// The minimum RPC timeout.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -36,8 +39,10 @@ impl AsyncRuntime for MinTimeoutRuntime {
         TokioRuntime::sleep(duration)
     }
 
+    /// Only Raft's tick sleeps this way. With elections and heartbeats timed elsewhere, the tick just makes a leader step
+    /// down after its own removal, so it can share the wake-up of membership's other tasks.
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        TokioRuntime::sleep_until(deadline.max(clock::tick(TICK).deadline()))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {

@@ -22,6 +22,8 @@ use crate::state::Eviction;
 
 /// How often the service checks the catalog, the lease and the clock.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
+/// The period of the broker's other timers. A task that uses it causes no additional wake-up.
+const SHARED_TICK: Duration = Duration::from_millis(250);
 /// How long a node keeps its connections without a lease, and how long the sweeper keeps those of a silent node. An
 /// election of the catalog's leader must not disconnect all clients.
 pub(crate) const GRACE: Duration = Duration::from_secs(3);
@@ -105,7 +107,8 @@ impl MqttState {
                 changes.mark_unchanged();
                 self.reconcile();
             }
-            if node.broker.expired_lease().is_none() {
+            let has_lease = node.broker.expired_lease().is_none();
+            if has_lease {
                 leased_at = Instant::now();
             } else if leased_at.elapsed() > GRACE {
                 let closed: usize = self.followers().iter().map(|it| it.evict_all(Eviction::LeaseLost)).sum();
@@ -113,7 +116,7 @@ impl MqttState {
                     warn!(connections = closed, "closing MQTT connections: this node is cut off from the cluster");
                 }
             }
-            clock::tick(TICK).await;
+            clock::tick(if has_lease { SHARED_TICK } else { TICK }).await;
             has_changed = changes.has_changed().unwrap_or(true);
         }
     }
