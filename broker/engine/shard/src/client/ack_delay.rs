@@ -1,6 +1,7 @@
 //! Delays acknowledgements until the next message to the leader, or the next tick. At low rates each would otherwise
 //! cost two messages between nodes. They wait only while every consumer has half of its prefetch and of its window
-//! left, so no delivery ever waits for them.
+//! left, so no delivery ever waits for them. Reports of written deliveries reopen only the window, so they wait at any
+//! prefetch.
 
 use serde::{Deserialize, Serialize};
 use warren_queue::Window;
@@ -37,12 +38,14 @@ impl AckDelay {
 
     /// Whether these messages may wait while `held` deliveries are held.
     pub(super) fn defers(&mut self, out: &[ToLeader], held: usize, window: Window) -> bool {
-        let may_wait = |message: &ToLeader| {
-            matches!(message, ToLeader::Written { .. } | ToLeader::Settle { reason: SettleReason::Acked, .. })
+        let may_wait = |message: &ToLeader| match message {
+            ToLeader::Written { .. } => true,
+            ToLeader::Settle { reason: SettleReason::Acked, .. } => 2 * held < self.prefetch,
+            _ => false,
         };
         !std::mem::take(&mut self.is_due)
             && (1..MAX_DELAYED).contains(&held)
-            && 2 * held < self.prefetch.min(window.messages)
+            && 2 * held < window.messages
             && ((2 * held * self.max_weight) as u64) < window.bytes
             && out.iter().all(may_wait)
     }
@@ -50,7 +53,21 @@ impl AckDelay {
 
 #[cfg(test)]
 mod tests {
+    use warren_queue_messages::ConsumerKey;
+    use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+
     use super::*;
+
+    #[test]
+    fn the_report_of_a_write_waits_at_any_prefetch_unless_the_window_fills() {
+        let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+        let consumer = ConsumerKey { process, connection: 1, channel: 1, number: 1 };
+        for (weight, waits) in [(100, true), (600_000, false)] {
+            let mut ack_delay = AckDelay::default();
+            ack_delay.delivered(0, Some(1), weight);
+            assert_eq!(ack_delay.defers(&[ToLeader::Written { consumer, messages: 1 }], 1, Window::default()), waits);
+        }
+    }
 
     #[test]
     fn acknowledgements_wait_only_while_no_delivery_waits_for_them() {
