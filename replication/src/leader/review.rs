@@ -6,7 +6,7 @@ use crate::mutation::{self, Mutation};
 use crate::progress::{Phase, Progress};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
-use crate::types::{Index, Member, Moment};
+use crate::types::{Assignment, Index, Member, Moment};
 
 impl Leader {
     /// The age of the oldest entry that this mirror lacks, in microseconds.
@@ -17,9 +17,23 @@ impl Leader {
         }
     }
 
+    /// Whether all mirrors are in sync and on time, so that a review would change nothing.
+    fn is_membership_stable(&self, state: &ReplicaState, assignment: &Assignment, now: Moment) -> bool {
+        let stays = |mirror: &Progress| {
+            let disks = assignment.isr.iter().filter(|member| member.node == mirror.node);
+            mirror.linked
+                && mirror.member().is_some_and(|member| disks.eq([&member]))
+                && self.behind(mirror, state, now) < state.settings.mirror_timeout
+        };
+        assignment.max_lag.is_none() && assignment.trailing.is_empty() && self.mirrors.values().all(|it| stays(it))
+    }
+
     /// Proposes membership changes based on the mirrors' progress.
     pub(super) fn review(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let Some(assignment) = state.assignment.clone() else { return };
+        let Some(assignment) = &state.assignment else { return };
+        if self.is_membership_stable(state, assignment, now) {
+            return;
+        }
         let mut wanted = Members { isr: assignment.isr.clone(), trailing: assignment.trailing.clone() };
         for mirror in self.mirrors.values() {
             let settings = &state.settings;
@@ -79,6 +93,6 @@ impl Leader {
             wanted.isr.retain(|member| *member == me);
         }
         wanted.trailing.retain(|member| !wanted.isr.contains(member));
-        self.in_sync.propose(&assignment, wanted, now, out);
+        self.in_sync.propose(assignment, wanted, now, out);
     }
 }

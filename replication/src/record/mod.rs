@@ -101,7 +101,8 @@ impl Entry {
         check(entry)?;
         let head = Head::read(entry)?;
         let mut reader = Reader::new(entry.get(FIXED..head.records).ok_or(Malformed("cut short"))?);
-        let mut records = Vec::with_capacity(2);
+        // The usual entry has a publish, a settle and the counters.
+        let mut records = Vec::with_capacity(3);
         while reader.remaining() > 0 {
             records.push(Record::decode(&mut reader)?);
         }
