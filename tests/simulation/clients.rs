@@ -200,7 +200,10 @@ impl Client {
                             priority: rng.below(2) as i32,
                             ..ConsumerSpec::new(key(number))
                         };
-                        wants.push((queue, Local::Consume { spec, cancel_on_failover: consumer.cancel_on_failover }));
+                        wants.push((
+                            queue,
+                            Local::Consume { spec: Box::new(spec), cancel_on_failover: consumer.cancel_on_failover },
+                        ));
                     }
                 }
                 if !consumer.held.is_empty() && (calm || rng.percent(80)) {

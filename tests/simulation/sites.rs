@@ -99,7 +99,7 @@ impl Link {
                 site: Some(Bytes::from_static(self.site.as_bytes())),
                 ..ConsumerSpec::new(key(number))
             };
-            wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
+            wants.push((queue, Local::Consume { spec: Box::new(spec), cancel_on_failover: false }));
         }
         if !self.got.is_empty() && (calm || rng.percent(70)) {
             let all = self.got.len() as u64;

@@ -57,7 +57,7 @@ impl Reader {
                 reading: Some(Reading { from: self.from, unacked: 0, filter: None, subscriber: None }),
                 ..ConsumerSpec::new(key(number))
             };
-            wants.push((queue, Local::Consume { spec, cancel_on_failover: false }));
+            wants.push((queue, Local::Consume { spec: Box::new(spec), cancel_on_failover: false }));
             return wants;
         };
         if self.unwritten > 0 && (calm || rng.percent(70)) {

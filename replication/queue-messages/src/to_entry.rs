@@ -160,7 +160,7 @@ pub enum ToEntry {
     /// A `basic.get`'s message; `ready` messages remain.
     Got {
         /// The message, addressed to the get's key.
-        delivery: Delivery,
+        delivery: Box<Delivery>,
         /// Ready messages that remain.
         ready: u64,
     },

@@ -58,7 +58,7 @@ pub enum ToLeader {
     /// `basic.consume`; answered by [`ToEntry::Consuming`](crate::ToEntry::Consuming).
     Consume {
         /// The consumer.
-        spec: ConsumerSpec,
+        spec: Box<ConsumerSpec>,
     },
     /// `basic.cancel`, or the channel was closed. The consumer keeps its unacknowledged messages.
     Cancel {

@@ -279,7 +279,7 @@ impl Queues {
                 let taken = queue.consumers.iter().any(|other| other.exclusive || spec.exclusive);
                 let event = ToChannel::Consuming { consumer: spec.key.number, attached: !taken };
                 if !taken {
-                    queue.consumers.push_back(spec.clone());
+                    queue.consumers.push_back((*spec).clone());
                 }
                 self.tell(spec.key, event);
             }

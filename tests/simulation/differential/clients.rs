@@ -119,7 +119,7 @@ impl Client {
                     selector: divisor
                         .and_then(|it| Selector::parse(Dialect::Jms, &format!("JMSTimestamp / 1000 % {it} = 0")).ok()),
                 };
-                Local::Consume { spec, cancel_on_failover: false }
+                Local::Consume { spec: Box::new(spec), cancel_on_failover: false }
             }
             Operation::Flow { credit, drain, .. } => {
                 Local::Flow { consumer: self.key(process, self.consumer?.0), credit, unused: 0, drain }

@@ -187,7 +187,7 @@ impl Clients {
                 subscriber: None,
             };
             let spec = ConsumerSpec { prefetch: 3, reading: Some(reading), ..ConsumerSpec::new(key) };
-            Local::Consume { spec, cancel_on_failover: false }
+            Local::Consume { spec: Box::new(spec), cancel_on_failover: false }
         })
     }
 

@@ -140,7 +140,7 @@ impl Clients {
                 let prefetch = if is_draining { 1 } else { self.rng.pick(&[0, 1, 2, 5, 20]).unwrap_or(1) };
                 (client.consumer, client.is_attached) = (Some((number, prefetch)), false);
                 let spec = ConsumerSpec { prefetch, ..ConsumerSpec::new(key(number)) };
-                Local::Consume { spec, cancel_on_failover: !is_draining && self.rng.percent(20) }
+                Local::Consume { spec: Box::new(spec), cancel_on_failover: !is_draining && self.rng.percent(20) }
             }
             (90..92, Some((consumer, _))) if client.is_attached => {
                 client.consumer = None;

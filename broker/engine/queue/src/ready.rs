@@ -169,8 +169,10 @@ impl Ready {
     }
 
     /// The next message to deliver.
+    #[inline]
     pub(crate) fn head(&self) -> Option<u64> {
         match self.floor {
+            _ if self.all.is_empty() => None,
             None => self.unblocked().head(self.all.is_turn_of_oldest()),
             Some(floor) => self.unblocked().head_from(floor),
         }

@@ -193,7 +193,7 @@ impl Shard {
             for queue in std::mem::take(&mut self.gathering) {
                 if let Some(local) = self.queues.get_mut(&queue) {
                     local.gathering = false;
-                    self.with(queue, effects, |_, _| {});
+                    self.with_traffic(queue, effects, |_, _| {});
                 }
             }
         }
@@ -330,7 +330,7 @@ impl Shard {
                     }
                     let waiting = if self.greeting.is_empty() { None } else { self.greeting.get_mut(&from.node) };
                     let greets = waiting.is_some_and(|waiting| waiting.remove(&queue));
-                    self.with(queue, effects, |local, turn| {
+                    self.with_traffic(queue, effects, |local, turn| {
                         if greets {
                             local.link_up(from, turn);
                         }
@@ -442,7 +442,7 @@ impl Shard {
                 if late.contains(&queue) {
                     left.push((queue, life, written));
                 } else if copy.is_some_and(|copy| copy.life == life) {
-                    self.with(queue, effects, |local, turn| local.step(Event::Persisted(written), turn));
+                    self.with_traffic(queue, effects, |local, turn| local.step(Event::Persisted(written), turn));
                 }
             }
         }
@@ -461,7 +461,7 @@ impl Shard {
     /// Passes a request to the client side of one queue or partition.
     fn client_request(&mut self, queue: QueueId, request: ClientRequest, effects: &mut Effects) {
         if !self.is_deleted(queue) {
-            return self.with(queue, effects, |local, turn| local.request(request, turn));
+            return self.with_traffic(queue, effects, |local, turn| local.request(request, turn));
         }
         // A deleted queue answers like one that is just being deleted.
         self.with_turn(queue, effects, |_, turn| {
@@ -473,6 +473,20 @@ impl Shard {
 
     /// Runs an action on one queue within this turn.
     fn with(&mut self, queue: QueueId, effects: &mut Effects, action: impl FnOnce(&mut LocalQueue, &mut Turn<'_>)) {
+        self.with_traffic(queue, effects, |local, turn| {
+            local.needs_pump = true;
+            action(local, turn);
+        });
+    }
+
+    /// Like [`Self::with`], for requests, peers' messages and completed writes. These reach the leader side only as a
+    /// message or as an action of the replica, so the queue can tell whether they leave work for it.
+    fn with_traffic(
+        &mut self,
+        queue: QueueId,
+        effects: &mut Effects,
+        action: impl FnOnce(&mut LocalQueue, &mut Turn<'_>),
+    ) {
         self.with_turn(queue, effects, |queues, turn| {
             let (queues, touched) = queues;
             let local = queues.entry(queue).or_insert_with(|| LocalQueue::new(queue));

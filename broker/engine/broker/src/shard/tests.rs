@@ -234,7 +234,7 @@ impl<'a> Client<'a> {
 
     fn consume(&self) {
         let spec = ConsumerSpec { tag: Bytes::from_static(b"tag"), ..ConsumerSpec::new(self.key()) };
-        self.node.shards.submit(vec![(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
+        self.node.shards.submit(vec![(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })]);
     }
 
     /// Handles events until the condition holds, and acknowledges all deliveries.

@@ -191,7 +191,7 @@ impl LocalChannel {
             ..ConsumerSpec::new(key)
         };
         self.queues.insert(stream);
-        self.broker.submit(vec![(stream, Local::Consume { spec, cancel_on_failover: false })]);
+        self.broker.submit(vec![(stream, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })]);
         let answer = self.next(|event| match event {
             ToChannel::Read { consumer, messages, .. } if *consumer == number => Some(Ok(messages.clone())),
             ToChannel::Cancelled { consumer: of } | ToChannel::Gone { request: of } if *of == number => Some(Err(Gone)),

@@ -183,7 +183,7 @@ impl Channel {
         }
         self.count(ctx, |counters| counters.consumers += 1);
         self.pending = Some(Pending::Attach { consumer: number });
-        ctx.batch.push(queue, Local::Consume { spec, cancel_on_failover });
+        ctx.batch.push(queue, Local::Consume { spec: Box::new(spec), cancel_on_failover });
         Ok(())
     }
 

@@ -164,7 +164,9 @@ impl Port {
             (ConsumerKey { process, connection, channel: CHANNEL, number }, mpsc::unbounded_channel());
         self.note_use(queue);
         self.answers.state.lock().subscribers.insert(number, sender);
-        self.clients.broker.submit(vec![(queue, Local::Consume { spec: make(key), cancel_on_failover: false })]);
+        self.clients
+            .broker
+            .submit(vec![(queue, Local::Consume { spec: Box::new(make(key)), cancel_on_failover: false })]);
         (key, events)
     }
 

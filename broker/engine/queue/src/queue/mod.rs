@@ -292,7 +292,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[must_use]
     pub fn has_capacity(&self) -> bool {
         let has_room = || self.has_room() || self.selections().any(|id| self.consumers.front_in(Some(id)).is_some());
-        self.consumers.attached() > 0 && !self.consumers.is_paused && (self.ready.unblocked().is_empty() || has_room())
+        self.consumer_count() > 0 && !self.consumers.is_paused && (self.ready.unblocked().is_empty() || has_room())
     }
 
     /// The number of messages that consumers, gets and links hold.
@@ -311,6 +311,18 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[must_use]
     pub fn head(&self) -> Option<u64> {
         self.ready.head()
+    }
+
+    /// Whether any message is ready, even if its group is blocked.
+    #[must_use]
+    pub fn has_ready(&self) -> bool {
+        !self.ready.all().is_empty()
+    }
+
+    /// The number of attached consumers.
+    #[must_use]
+    pub fn consumer_count(&self) -> u32 {
+        self.consumers.attached()
     }
 
     /// Whether this message is ready.

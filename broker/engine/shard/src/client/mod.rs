@@ -243,7 +243,7 @@ impl QueueClient {
         }
         self.out.extend(returns.into_iter().map(|(cause, offsets)| deliveries::return_request(offsets, cause)));
         for consumer in attaching {
-            self.out.push(ToLeader::Consume { spec: consumer.spec.clone() });
+            self.out.push(ToLeader::Consume { spec: Box::new(consumer.spec.clone()) });
         }
         for key in self.gets.values() {
             self.out.push(ToLeader::Get { key: *key });
@@ -353,7 +353,7 @@ impl QueueClient {
             ToEntry::Got { delivery, ready } => {
                 let key = delivery.consumer;
                 if !self.got(key) {
-                    self.return_undeliverable(delivery);
+                    self.return_undeliverable(*delivery);
                     return;
                 }
                 self.record_delivery(&delivery, None);
@@ -399,6 +399,9 @@ impl QueueClient {
     }
 
     fn flush_answers(&mut self, queue: QueueId, replies: &mut Replies) {
+        if !self.publishers.has_answers() {
+            return;
+        }
         let (attached, out) = (self.attached, &mut self.out);
         self.publishers.flush(queue, replies, |message| {
             if attached {
@@ -410,12 +413,12 @@ impl QueueClient {
     /// Ends the turn: passes on its confirms as ranges, and reports the written deliveries.
     pub(crate) fn flush(&mut self, queue: QueueId, replies: &mut Replies) {
         self.flush_answers(queue, replies);
-        for number in std::mem::take(&mut self.wrote) {
+        for number in self.wrote.drain(..) {
             let Some(consumer) = self.consumers.get_mut(&number) else { continue };
             let messages = std::mem::take(&mut consumer.written);
             let consumer = consumer.spec.key;
-            if messages > 0 {
-                self.send(ToLeader::Written { consumer, messages });
+            if messages > 0 && self.attached {
+                self.out.push(ToLeader::Written { consumer, messages });
             }
         }
     }

@@ -41,7 +41,7 @@ impl QueueClient {
             Local::ChannelClosed { session } => self.channel_closed(session),
             Local::Consume { spec, cancel_on_failover } => {
                 let consumer = Consumer {
-                    spec: spec.clone(),
+                    spec: (*spec).clone(),
                     cancel_on_failover,
                     order: self.next_order,
                     attached: false,

@@ -20,6 +20,10 @@ impl Outboxes {
         &mut self.0[place].1
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Sends the messages for connected processes; the others will repeat their requests. Returns whether any message
     /// needs the lease.
     pub(crate) fn flush(
@@ -28,7 +32,7 @@ impl Outboxes {
         mut send: impl FnMut(Process, ToEntry),
     ) -> bool {
         let mut leased = false;
-        for (process, mut outbox) in std::mem::take(&mut self.0) {
+        for (process, outbox) in std::mem::take(&mut self.0) {
             if is_linked(process) {
                 leased |= outbox.is_leased();
                 outbox.drain(|message| send(process, message));
@@ -113,28 +117,28 @@ impl Outbox {
 
     /// Sends everything in causal order: settles and returns, which end a hold, come before
     /// deliveries, which begin one.
-    fn drain(&mut self, mut send: impl FnMut(ToEntry)) {
-        for (session, confirms) in self.confirmed.drain(..) {
+    fn drain(self, mut send: impl FnMut(ToEntry)) {
+        for (session, confirms) in self.confirmed {
             send(ToEntry::Confirmed { session, confirms });
         }
-        for (session, ranges) in self.refused.drain(..) {
+        for (session, ranges) in self.refused {
             send(ToEntry::Refused { session, ranges, partitions: 1 });
         }
-        for (session, from) in self.again.drain(..) {
+        for (session, from) in self.again {
             send(ToEntry::Again { session, from });
         }
         if !self.settled.is_empty() {
-            send(ToEntry::Settled { offsets: std::mem::take(&mut self.settled) });
+            send(ToEntry::Settled { offsets: self.settled });
         }
         if !self.returned.is_empty() {
-            send(ToEntry::Returned { offsets: std::mem::take(&mut self.returned) });
+            send(ToEntry::Returned { offsets: self.returned });
         }
-        self.consuming.drain(..).for_each(&mut send);
-        self.named.drain(..).for_each(&mut send);
-        self.reads.drain(..).for_each(|(consumer, next, messages)| send(ToEntry::Read { consumer, next, messages }));
+        self.consuming.into_iter().for_each(&mut send);
+        self.named.into_iter().for_each(&mut send);
+        self.reads.into_iter().for_each(|(consumer, next, messages)| send(ToEntry::Read { consumer, next, messages }));
         if !self.deliveries.is_empty() {
-            send(ToEntry::Deliver { deliveries: std::mem::take(&mut self.deliveries), floor: self.floor });
+            send(ToEntry::Deliver { deliveries: self.deliveries, floor: self.floor });
         }
-        self.answers.drain(..).for_each(&mut send);
+        self.answers.into_iter().for_each(&mut send);
     }
 }

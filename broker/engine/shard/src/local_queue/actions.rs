@@ -20,16 +20,22 @@ const MAX_REUSED_ACTIONS: usize = 256;
 
 impl LocalQueue {
     /// Runs the replica's actions, and those that follow from them.
+    #[inline]
     pub(crate) fn run_actions(&mut self, turn: &mut Turn<'_>) {
         while !turn.actions.is_empty() {
-            let mut actions = std::mem::take(turn.actions);
-            for action in actions.drain(..) {
-                self.run_action(action, turn);
-            }
-            // Every step fills such a list, so its memory is reused.
-            if turn.actions.is_empty() && actions.capacity() <= MAX_REUSED_ACTIONS {
-                *turn.actions = actions;
-            }
+            self.run_current_actions(turn);
+        }
+    }
+
+    fn run_current_actions(&mut self, turn: &mut Turn<'_>) {
+        let mut actions = std::mem::take(turn.actions);
+        for action in actions.drain(..) {
+            self.needs_pump |= !matches!(action, Action::Write(_) | Action::Send { .. });
+            self.run_action(action, turn);
+        }
+        // Every step fills such a list, so its memory is reused.
+        if turn.actions.is_empty() && actions.capacity() <= MAX_REUSED_ACTIONS {
+            *turn.actions = actions;
         }
     }
 
@@ -127,7 +133,7 @@ impl LocalQueue {
 
     /// Sends the leader's messages to entry nodes. Those for this node are handled immediately.
     pub(super) fn send_to_entry_nodes(&mut self, turn: &mut Turn<'_>) {
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leading) = self.leading.as_mut().filter(|it| !it.common().outboxes.is_empty()) else { return };
         let (epoch, released) = (leading.common().epoch, leading.is_released());
         let me = turn.cluster.me;
         let mut here = Vec::new();

@@ -1,12 +1,14 @@
 //! One queue on one node: the replica, if the node has one; the leader side, if it leads the queue; and the client side
 //! for the node's clients. The submodules run the replica's `actions`, route `reads` of the store, follow the catalog's
 //! `assignment`, and handle `idle` queues, the `retention` of moved replicas, `damage`, `counters` and the `archive`.
+//! `finish` ends a turn.
 
 mod actions;
 mod archive;
 mod assignment;
 mod counters;
 mod damage;
+mod finish;
 mod idle;
 mod reads;
 mod retention;
@@ -35,7 +37,7 @@ use crate::leader::{Disconnect, LeaderSide, Log};
 use crate::sleeper::Sleeper;
 use crate::standby::Update;
 use crate::status::Summary;
-use crate::step::{AlarmKind, Deferral, Effects, Local, ToChannel};
+use crate::step::{Deferral, Effects, Local, ToChannel};
 use crate::wakeup::Wakeup;
 pub(crate) use idle::Notify;
 pub(crate) use reads::{Reader, Reads};
@@ -94,6 +96,8 @@ pub(crate) struct LocalQueue {
     early_bytes: usize,
     /// Whether its last turn left it with progress to report to the archiver.
     pub(crate) has_archive_progress: bool,
+    /// Its leader side may have work at the end of this turn.
+    pub(crate) needs_pump: bool,
     /// It is on the list of queues touched in this turn.
     pub(crate) touched: bool,
     /// It is on the list of queues that get ticks.
@@ -279,7 +283,8 @@ impl LocalQueue {
         if process == turn.cluster.me {
             self.leader_message(process, message, turn);
         } else {
-            let message = if self.rules.supports(Capability::Envelopes) { message.packed() } else { message };
+            let is_packed = matches!(message, ToLeader::Publish { .. }) && self.rules.supports(Capability::Envelopes);
+            let message = if is_packed { message.packed() } else { message };
             turn.effects.messages.push((process.node, self.queue, QueueMessage::ToLeader(epoch, message)));
         }
     }
@@ -288,6 +293,7 @@ impl LocalQueue {
         let Some(copy) = &mut self.copy else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
         if let Some(leading) = &mut self.leading {
+            self.needs_pump |= !matches!(leading, LeaderSide::Queue(leader) if leader.can_skip_pump(&message));
             leading.message(from, message, &mut log, turn.cluster);
         }
     }
@@ -397,12 +403,14 @@ impl LocalQueue {
 
     /// The link to a process is up.
     pub(crate) fn link_up(&mut self, process: Process, turn: &mut Turn<'_>) {
+        self.needs_pump = true;
         self.step(Event::LinkUp(process), turn);
         self.attach(turn);
     }
 
     /// The link to a node broke.
     pub(crate) fn link_down(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+        self.needs_pump = true;
         self.early.retain(|(from, _)| from.node != node);
         self.early_bytes = self.early.iter().map(|(_, message)| size(message)).sum();
         if self.attached.is_some_and(|(_, leader)| leader.node == node) {
@@ -467,90 +475,6 @@ impl LocalQueue {
         update.propose(turn.cluster.me, &self.rules, &mut log);
         if let LeaderSide::Queue(leader) = leading {
             leader.followed(&mut log);
-        }
-    }
-
-    /// Ends the turn for this queue: does all work that has become possible, and writes the proposals as one log entry.
-    pub(crate) fn finish(&mut self, turn: &mut Turn<'_>) {
-        if turn.cluster.leased() {
-            self.resume_leased(turn);
-        }
-        let is_remote = self.attached.is_some_and(|(_, leader)| leader != turn.cluster.me);
-        loop {
-            if let Some(client) = &mut self.client {
-                client.flush(self.queue, &mut turn.effects.replies);
-                // The next message of a group waits for the acknowledgement, which must not be delayed.
-                for message in client.take_out(is_remote && self.rules.groups.is_none(), &turn.cluster.settings) {
-                    self.send_to_leader(message, turn);
-                }
-            }
-            if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
-                let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-                match leading {
-                    LeaderSide::Queue(leader) => {
-                        let request = leader.pump(&mut log, turn.budget, turn.cluster, self.auto_delete);
-                        turn.effects.requests.extend(request.map(|request| (self.queue, request)));
-                    }
-                    LeaderSide::Stream(stream) => {
-                        stream.pump(&mut log, turn.budget, turn.cluster);
-                        let notice = stream.eviction_notice(log.replica);
-                        turn.effects.alarms.extend(notice.map(|text| (self.queue, AlarmKind::Evicted, text)));
-                    }
-                }
-            }
-            self.note_counters(turn);
-            if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
-                copy.replica.seal(turn.cluster.clock(), turn.actions);
-                if let LeaderSide::Queue(leader) = leading {
-                    let traces = leader.sealed(copy.replica.last_awaited());
-                    turn.effects.traces.extend(traces.map(|trace| (self.queue, trace)));
-                }
-            }
-            self.counters_sealed();
-            self.run_actions(turn);
-            self.send_to_entry_nodes(turn);
-            self.read_ahead(turn);
-            self.send_transfers(turn);
-            // Only a leader in this process can have answered already.
-            let more = !is_remote && self.client.as_ref().is_some_and(|client| client.has_more());
-            if !more {
-                break;
-            }
-        }
-        self.hand_over(turn);
-        self.clean(turn);
-        if let Some(client) = &mut self.client {
-            client.trim(&turn.cluster.settings);
-        }
-        if self.client.as_ref().is_some_and(|client| client.is_idle()) {
-            self.client = None;
-        }
-    }
-
-    /// Sends and handles the messages that were waiting for a lease.
-    fn resume_leased(&mut self, turn: &mut Turn<'_>) {
-        for message in std::mem::take(&mut self.parked) {
-            turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
-            self.entry_message_now(message, turn);
-        }
-        let (queue, me, effects) = (self.queue, turn.cluster.me, &mut *turn.effects);
-        let mut here = Vec::new();
-        let mut send = |epoch, to, message| {
-            if to == me.node {
-                here.push((epoch, message));
-            } else {
-                effects.leased = true;
-                effects.messages.push((to, queue, QueueMessage::ToEntry(epoch, message)));
-            }
-        };
-        if let Some(leading) = self.leading.as_mut().filter(|leading| !leading.is_released()) {
-            let epoch = leading.common().epoch;
-            leading.send_held_back(|to, message| send(epoch, to, message));
-        }
-        for (epoch, message) in here {
-            if self.attached == Some((epoch, me)) {
-                self.entry_message(message, turn);
-            }
         }
     }
 

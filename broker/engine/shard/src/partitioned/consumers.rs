@@ -68,7 +68,10 @@ impl Consumer {
         for partition in partitions {
             let share = first_shares.remove(&partition).unwrap_or(self.spec.share);
             let spec = ConsumerSpec { exclusive: false, standing: Standing::default(), share, ..self.spec.clone() };
-            ctx.request(partition, Local::Consume { spec, cancel_on_failover: self.cancel_on_failover });
+            ctx.request(
+                partition,
+                Local::Consume { spec: Box::new(spec), cancel_on_failover: self.cancel_on_failover },
+            );
         }
     }
 
@@ -150,7 +153,7 @@ impl Consumers {
 
     pub(super) fn consume(&mut self, spec: ConsumerSpec, cancel_on_failover: bool, ctx: &mut Context<'_>) {
         let share = spec.share.map(|share| Share { is_contended: false, ..share });
-        ctx.request(0, Local::Consume { spec: ConsumerSpec { share, ..spec.clone() }, cancel_on_failover });
+        ctx.request(0, Local::Consume { spec: Box::new(ConsumerSpec { share, ..spec.clone() }), cancel_on_failover });
         self.insert(spec, cancel_on_failover);
     }
 

@@ -148,7 +148,7 @@ impl Partitioned {
                 self.queries.extract_if((channel, 0)..=(channel, u64::MAX), |_, _| true).for_each(drop);
                 (0..count).for_each(|partition| ctx.request(partition, Local::ChannelClosed { session }));
             }
-            Local::Consume { spec, cancel_on_failover } => self.consumers.consume(spec, cancel_on_failover, ctx),
+            Local::Consume { spec, cancel_on_failover } => self.consumers.consume(*spec, cancel_on_failover, ctx),
             Local::Cancel(key) => {
                 self.consumers.remove(key.number);
                 (0..count).for_each(|partition| ctx.request(partition, Local::Cancel(key)));

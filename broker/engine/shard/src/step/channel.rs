@@ -29,7 +29,7 @@ pub enum Local {
     /// `basic.consume`.
     Consume {
         /// The consumer's options.
-        spec: ConsumerSpec,
+        spec: Box<ConsumerSpec>,
         /// `x-cancel-on-ha-failover`: cancel the consumer when the queue gets another leader.
         cancel_on_failover: bool,
     },

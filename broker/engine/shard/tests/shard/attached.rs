@@ -57,7 +57,7 @@ fn elected(nth: u64) -> Input {
 fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {
     let (key, tag) = (key(number), Bytes::new());
     let spec = ConsumerSpec { tag, no_ack, ..ConsumerSpec::new(key) };
-    Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover })
+    Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover })
 }
 
 /// A node with these consumers of the queue.

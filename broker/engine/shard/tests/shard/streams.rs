@@ -153,7 +153,7 @@ impl Node {
             reading: Some(Reading { from, unacked: 0, filter: None, subscriber: None }),
             ..ConsumerSpec::new(key(number))
         };
-        self.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
+        self.turns(vec![Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })]);
     }
 
     /// The answer to a fetch, if it needs no wait.
@@ -217,7 +217,7 @@ fn an_expensive_filter_takes_many_turns() {
         ..ConsumerSpec::new(key(1))
     };
     let start = node.now;
-    node.turns(vec![Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
+    node.turns(vec![Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })]);
     assert_eq!(node.read(1), Vec::from_iter(0..200));
     let turns = node.now.micros_since(start) / 1_000;
     assert!(turns >= 200 / 8, "{turns} turns");
@@ -316,7 +316,7 @@ fn a_consumer_that_attaches_during_a_takeover_is_served() {
     };
     node.turns(vec![
         Input::Persisted(effects.ticket),
-        Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false }),
+        Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false }),
     ]);
     assert_eq!((node.read(1), node.status().consumers), (vec![0, 1], 1));
 }

@@ -68,7 +68,7 @@ impl Leader {
             capacity: statistics.capacity,
             held: queue.held(),
             most_returned: returned.reduce(|most, other| if other.1 > most.1 { other } else { most }),
-            has_consumers: queue.counts().consumers > 0,
+            has_consumers: queue.consumer_count() > 0,
             is_selective: queue.is_selective(),
         }
     }

@@ -12,14 +12,19 @@
 //!
 //! All proposals of the turn then form one log entry. If a phase ends the turn early, a commit or a
 //! [`super::Part::wakeup`] causes the next one.
+//!
+//! Most turns of a busy queue only extend its log or report a disk's progress. They skip all phases, because the commit
+//! that follows runs them; see [`Leader::can_skip_pump`].
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use warren_message::Codec;
-use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
+use warren_queue_messages::{ConsumerKey, Delivery, ToEntry, ToLeader};
+use warren_replication::message::SettleReason;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Index, NodeId, Process};
+use warren_replication::step::PublishedBlock;
+use warren_replication::types::{Index, NodeId, Process, SessionKind};
 
 use super::{Leader, Shared, Stage, dispatch};
 use crate::bodies::Budget;
@@ -46,6 +51,24 @@ impl Leader {
         self.enforce_and_reply(log, budget, cluster);
         self.shared.statistics.capacity.set(self.shared.queue.has_capacity(), cluster.now);
         self.hand_off(log, budget, cluster)
+    }
+
+    /// Whether handling this request leaves no work for [`Self::pump`] before the next commit. Until that commit the
+    /// replica needs ticks, and each tick pumps.
+    pub(crate) fn can_skip_pump(&self, request: &ToLeader) -> bool {
+        let shared = &self.shared;
+        match request {
+            ToLeader::Publish { session, .. } | ToLeader::Block(PublishedBlock { session, .. }) => {
+                session.kind == SessionKind::Client && self.accepts_blocks()
+            }
+            ToLeader::Written { .. } | ToLeader::Settle { reason: SettleReason::Acked, .. } => {
+                shared.stage == Stage::Serving
+                    && shared.common.waiting.is_empty()
+                    && !shared.queue.has_watched()
+                    && self.dispatch.is_drained(shared)
+            }
+            _ => false,
+        }
     }
 
     fn resume(&mut self, log: &mut Log<'_>, cluster: &Cluster) {

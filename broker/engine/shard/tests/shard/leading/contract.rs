@@ -71,7 +71,7 @@ impl Client {
         let reading = (self.rules.kind != Kind::Queue).then_some(reading);
         let flow = credit.map(|credit| Flow { credit, ..Flow::default() });
         let spec = ConsumerSpec { reading, flow, ..ConsumerSpec::new(key(1)) };
-        self.request(Local::Consume { spec, cancel_on_failover: false })
+        self.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false })
     }
 
     fn flow(&mut self, credit: u32, drain: bool) -> Vec<ToChannel> {

@@ -99,7 +99,7 @@ fn withdrawn_deliveries_free_their_place_in_the_window() {
     node.request([Local::Settle(vec![first], SettleReason::Acked)]);
     node.sync();
     let (mut effects, clock) = (Effects::default(), node.clock());
-    let consume = Local::Consume { spec: ConsumerSpec::new(key(2)), cancel_on_failover: false };
+    let consume = Local::Consume { spec: Box::new(ConsumerSpec::new(key(2))), cancel_on_failover: false };
     node.shard.turn(clock, [Input::Local(QUEUE, consume)], &mut effects);
     let is_delivery = |reply: &ToChannel| matches!(reply, ToChannel::Deliver { .. });
     assert!(effects.replies.iter().any(|(_, _, reply)| is_delivery(reply)));
@@ -117,7 +117,7 @@ fn a_withdrawn_delivery_is_neither_overtaken_nor_counted() {
     let (mut effects, clock) = (Effects::default(), node.clock());
     node.shard.turn(
         clock,
-        [Input::Local(QUEUE, Local::Consume { spec: ConsumerSpec::new(key(2)), cancel_on_failover: false })],
+        [Input::Local(QUEUE, Local::Consume { spec: Box::new(ConsumerSpec::new(key(2))), cancel_on_failover: false })],
         &mut effects,
     );
     node.shard.lease_lost(node.now, &mut effects);

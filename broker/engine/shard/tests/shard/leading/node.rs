@@ -111,7 +111,7 @@ impl Node {
     pub(super) fn consume(&mut self, number: u64) -> Vec<ToChannel> {
         let (key, tag) = (key(number), Bytes::new());
         let spec = ConsumerSpec { tag, ..ConsumerSpec::new(key) };
-        self.request([Local::Consume { spec, cancel_on_failover: false }])
+        self.request([Local::Consume { spec: Box::new(spec), cancel_on_failover: false }])
     }
 
     /// The leader's part of `queue.delete`.

@@ -10,7 +10,7 @@ impl Node {
     fn link(&mut self, number: u64, site: &'static str, prefetch: u32) -> Vec<ToChannel> {
         let key = ConsumerKey { connection: LINK, ..key(number) };
         let spec = ConsumerSpec { prefetch, site: Some(site.into()), ..ConsumerSpec::new(key) };
-        self.request([Local::Consume { spec, cancel_on_failover: false }])
+        self.request([Local::Consume { spec: Box::new(spec), cancel_on_failover: false }])
     }
 
     fn link_breaks(&mut self) -> Vec<ToChannel> {

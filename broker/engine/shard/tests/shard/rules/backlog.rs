@@ -53,7 +53,7 @@ impl Node {
     fn drain(&mut self) -> Vec<Offset> {
         let (key, mut all) = (self.key(), Vec::new());
         let spec = ConsumerSpec { prefetch: 50, ..ConsumerSpec::new(key) };
-        let mut replies = self.request(Local::Consume { spec, cancel_on_failover: false });
+        let mut replies = self.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false });
         while all.len() < MESSAGES {
             if offsets(&replies).is_empty() {
                 // Acknowledgements are gathered for a moment before they commit.
@@ -143,7 +143,7 @@ fn messages_that_a_stuck_consumer_returns_are_read_in_batches() {
     let mut node = backlog(Rules::default(), MESSAGES, |_| plain());
     let key = node.key();
     let spec = ConsumerSpec { prefetch: 10_000, ..ConsumerSpec::new(key) };
-    let mut held = offsets(&node.request(Local::Consume { spec, cancel_on_failover: false }));
+    let mut held = offsets(&node.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false }));
     let mut written = 0;
     while written < held.len() {
         let count = held.len() - std::mem::replace(&mut written, held.len());
@@ -161,7 +161,10 @@ fn expiry_is_spread_over_turns_and_no_expired_message_is_delivered_meanwhile() {
     let mut node = backlog(Rules::default(), 2 * MAX_DUE + 1, |_| expiring("5000"));
     let (before, key) = (node.live(), node.key());
     node.now = node.now.plus_micros(5_000_000);
-    node.turn([Input::Local(QUEUE, Local::Consume { spec: ConsumerSpec::new(key), cancel_on_failover: false })]);
+    node.turn([Input::Local(
+        QUEUE,
+        Local::Consume { spec: Box::new(ConsumerSpec::new(key)), cancel_on_failover: false },
+    )]);
     let dropped: u64 = node.discarded().iter().map(|(_, count)| count).sum();
     assert!(dropped > 0 && dropped < before, "{dropped} of {before} expired in one turn");
     node.pass(200);

@@ -36,7 +36,7 @@ fn deliver_annotated(request: impl FnOnce(ConsumerSpec) -> Local) -> (bool, Opti
 }
 
 fn consume(spec: ConsumerSpec) -> Local {
-    Local::Consume { spec, cancel_on_failover: false }
+    Local::Consume { spec: Box::new(spec), cancel_on_failover: false }
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn a_message_with_a_ttl_of_zero_reaches_only_waiting_consumers() {
     node.publish_all(&["nobody's"]);
     assert_eq!(node.body(), "-");
     let spec = ConsumerSpec { prefetch: 1, ..ConsumerSpec::new(node.key()) };
-    node.request(Local::Consume { spec, cancel_on_failover: false });
+    node.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false });
     let replies = node.publish("somebody's", &plain());
     assert!(replies.iter().any(|event| matches!(event, ToChannel::Deliver { .. })), "{replies:?}");
     node.publish_all(&["too many"]);

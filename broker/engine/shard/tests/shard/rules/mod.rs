@@ -223,7 +223,7 @@ impl Node {
         let key = self.key();
         let mut spec = ConsumerSpec::new(key);
         change(&mut spec);
-        self.request(Local::Consume { spec, cancel_on_failover: false });
+        self.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false });
         key
     }
 

@@ -64,7 +64,7 @@ fn a_new_leader_confirms_without_the_bucket_and_delivers_in_order_once_it_answer
 fn a_local_read_that_an_offload_overtakes_is_repeated_in_the_bucket() {
     let mut node = Node::inheriting();
     let spec = ConsumerSpec::new(node.key());
-    node.turn([Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })]);
+    node.turn([Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })]);
     node.turn([Input::Persisted(node.ticket)]);
     let overtaken = node.reads.split_off(0);
     node.offload();

@@ -52,7 +52,7 @@ impl Node {
     fn select(&mut self, text: &str, change: impl FnOnce(&mut ConsumerSpec)) -> (ConsumerKey, Vec<ToChannel>) {
         let mut spec = ConsumerSpec { selector: selector(text), ..ConsumerSpec::new(self.key()) };
         change(&mut spec);
-        (spec.key, self.request(Local::Consume { spec, cancel_on_failover: false }))
+        (spec.key, self.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false }))
     }
 
     fn ack(&mut self, offset: u64) -> Vec<ToChannel> {
@@ -101,7 +101,7 @@ fn an_expensive_selector_takes_many_turns_and_does_not_starve_a_cheap_one() {
         let consumers = [expensive.as_str(), "n = 198"].map(|text| {
             let spec =
                 ConsumerSpec { selector: selector(text), reading: reading.clone(), ..ConsumerSpec::new(node.key()) };
-            Input::Local(QUEUE, Local::Consume { spec, cancel_on_failover: false })
+            Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover: false })
         });
         let turns = node.turns;
         node.turn(consumers);

@@ -47,7 +47,9 @@ impl Context<'_, '_> {
                 }
                 outbox.deliveries.push(delivery);
             }
-            Receiver::Get => outbox.answers.push(ToEntry::Got { delivery, ready: queue.counts().ready }),
+            Receiver::Get => {
+                outbox.answers.push(ToEntry::Got { delivery: Box::new(delivery), ready: queue.counts().ready })
+            }
             Receiver::Browser => outbox.read(consumer, offset.0 + 1, Vec::new()).push((offset, delivery.message)),
         }
     }

@@ -176,6 +176,12 @@ impl Dispatch {
         }
     }
 
+    /// Whether more room at a consumer would cause neither a delivery nor a report.
+    pub(super) fn is_drained(&self, Shared { queue, rules, .. }: &Shared) -> bool {
+        !(queue.has_ready() || rules.single_active || self.has_browsers() || self.demand.has_subscribers())
+            && self.sites.is_empty()
+    }
+
     pub(super) fn has_browsers(&self) -> bool {
         self.browsers.is_some()
     }

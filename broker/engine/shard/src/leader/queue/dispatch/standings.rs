@@ -35,7 +35,7 @@ impl Standings {
     /// Reports the turns that have changed, if that is due.
     pub(super) fn report_turns(&mut self, shared: &mut Shared, now: Moment) {
         let queue = &shared.queue;
-        if shared.rules.single_active || queue.counts().consumers < 2 || queue.next_turn() == self.next_turn {
+        if shared.rules.single_active || queue.consumer_count() < 2 || queue.next_turn() == self.next_turn {
             self.due = None;
         } else if *self.due.get_or_insert(now.plus_micros(REPORT_DELAY)) <= now {
             let changed = queue.turns_from(self.next_turn);

@@ -17,7 +17,7 @@ impl Tags {
         if spec.exclusive || rules.single_active {
             self.0.insert(spec.key, String::from_utf8_lossy(&spec.tag).into_owned());
         }
-        if self.0.len() > 2 * queue.counts().consumers as usize {
+        if self.0.len() > 2 * queue.consumer_count() as usize {
             self.0.retain(|key, _| queue.is_attached(key));
         }
     }

@@ -148,7 +148,7 @@ impl Lifecycle {
 
     /// Updates the queue's usage, and its note in the log.
     pub(super) fn note_usage(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
-        let has_consumers = shared.queue.counts().consumers > 0;
+        let has_consumers = shared.queue.consumer_count() > 0;
         self.is_abandoned &= !has_consumers;
         self.usage.set_consumers(has_consumers, log.clock.now);
         if let Some(entry) = self.usage.note(&shared.rules, log) {
@@ -163,7 +163,7 @@ impl Lifecycle {
     /// Whether the queue is closed, or about to be.
     pub(super) fn is_deleting(&self, queue: &Queue<ConsumerKey>) -> bool {
         let is_abandoned = self.is_abandoned && self.suspects.is_empty();
-        self.is_closed() || self.usage.auto_delete && is_abandoned && queue.counts().consumers == 0
+        self.is_closed() || self.usage.auto_delete && is_abandoned && queue.consumer_count() == 0
     }
 
     pub(super) fn reopen_if_changed(&mut self, version: Version) {
