@@ -201,23 +201,25 @@ impl Sampler {
         readings.at = Some(now);
     }
 
-    /// Returns the statuses of `now`, or those of the last reading if the queues are too busy to
-    /// answer within a few milliseconds. `only` are the queues that were asked for.
+    /// Returns the statuses of `now`, or those of the last reading if the queues are too busy to answer within a few
+    /// milliseconds. `only` are the queues that were asked for. The reading is used only if this node already led all
+    /// queues of `led` then, because the others would appear to be unavailable.
     pub async fn fresh_or_cached(
         &self,
         now: impl Future<Output = Vec<QueueStatus>>,
         only: Option<&[QueueId]>,
+        led: &[QueueId],
     ) -> Vec<QueueStatus> {
         let mut now = std::pin::pin!(now);
         if let Ok(statuses) = tokio::time::timeout(STATUS_TIMEOUT, &mut now).await {
             return statuses;
         }
         let Some(last) = self.last.lock().clone() else { return now.await };
-        let find = |queue: &QueueId| {
-            let nth = last.binary_search_by_key(queue, |status| status.queue).ok()?;
-            last.get(nth).cloned()
-        };
-        only.map_or_else(|| last.to_vec(), |only| only.iter().filter_map(find).collect())
+        let find = |queue: &QueueId| last.get(last.binary_search_by_key(queue, |status| status.queue).ok()?);
+        if !led.iter().all(|queue| find(queue).is_some_and(|status| status.leading)) {
+            return now.await;
+        }
+        only.map_or_else(|| last.to_vec(), |only| only.iter().filter_map(find).cloned().collect())
     }
 
     /// Like [`Sampler::observe`], unless the last reading is recent.
@@ -438,10 +440,24 @@ mod tests {
         let queues = [1, 2, 3].map(|number| QueueStatus { ready: number, ..status(QueueId(number)) });
         *sampler.last.lock() = Some(Arc::new(queues.to_vec()));
         let busy = || std::future::pending::<Vec<QueueStatus>>();
-        let some = sampler.fresh_or_cached(busy(), Some(&[QueueId(3), QueueId(9)])).await;
+        let some = sampler.fresh_or_cached(busy(), Some(&[QueueId(3), QueueId(9)]), &[QueueId(3)]).await;
         assert_eq!(some.iter().map(|status| status.ready).collect::<Vec<_>>(), [3]);
-        assert_eq!(sampler.fresh_or_cached(busy(), None).await.len(), 3);
-        assert!(sampler.fresh_or_cached(async { Vec::new() }, None).await.is_empty());
+        assert_eq!(sampler.fresh_or_cached(busy(), None, &[]).await.len(), 3);
+        assert!(sampler.fresh_or_cached(async { Vec::new() }, None, &[]).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_queue_that_was_not_led_at_the_last_reading_is_awaited() {
+        let (sampler, led) = (Sampler::default(), [QueueId(1)]);
+        for last in [vec![], vec![QueueStatus { leading: false, ..status(led[0]) }]] {
+            *sampler.last.lock() = Some(Arc::new(last));
+            let slow = async {
+                tokio::time::sleep(5 * STATUS_TIMEOUT).await;
+                vec![status(led[0])]
+            };
+            let found = sampler.fresh_or_cached(slow, Some(&led), &led).await;
+            assert!(found.first().is_some_and(|status| status.leading));
+        }
     }
 
     #[test]

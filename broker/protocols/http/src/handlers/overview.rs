@@ -66,7 +66,7 @@ pub(crate) async fn local(api: Api, uri: Uri) -> ApiResult<Json<NodeReport>> {
 
 async fn here(api: &Api, span: Option<Span>) -> NodeReport {
     let numbers = api.cluster.stats();
-    let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None).await;
+    let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None, &[]).await;
     let values = node_metrics::measure(&numbers, &statuses, |id| node_metrics::is_stream(&*api.cluster, id));
     let figures = NodeMetrics { values, rates: api.metrics.sampler.node_rates() };
     let NodeStats { connections, channels, consumers, max_connections, resources, uptime, .. } = numbers;

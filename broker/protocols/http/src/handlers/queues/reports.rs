@@ -64,7 +64,15 @@ pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueSt
         }
         statuses
     };
-    if queues.len() < 2 { now.await } else { api.metrics.sampler.fresh_or_cached(now, Some(queues)).await }
+    if queues.len() < 2 {
+        return now.await;
+    }
+    let led: Vec<QueueId> = {
+        let (me, catalog) = (api.cluster.process(), api.cluster.catalog());
+        let is_led = |id: &QueueId| catalog.queue(*id).is_some_and(|queue| queue.assignment.leader == Some(me));
+        queues.iter().copied().filter(is_led).collect()
+    };
+    api.metrics.sampler.fresh_or_cached(now, Some(queues), &led).await
 }
 
 async fn led_here(api: &Api, only: Option<&[QueueId]>) -> LocalQueues {
@@ -87,7 +95,7 @@ async fn led_here(api: &Api, only: Option<&[QueueId]>) -> LocalQueues {
 }
 
 pub(crate) async fn measured_here(api: &Api, measure: rabbitmq::Measure) -> Measures {
-    let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None).await;
+    let statuses = api.metrics.sampler.fresh_or_cached(api.queues.statuses(), None, &[]).await;
     let led = statuses.iter().filter(|status| status.leading);
     led.map(|status| (status.queue.0, measure(&api.metrics.sampler, status)))
         .filter(|(_, value)| *value != 0.0)
