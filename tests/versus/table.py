@@ -10,6 +10,7 @@ The speed of a shared disk varies, so figures are only comparable within a run.
 import argparse
 import collections
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -31,6 +32,8 @@ CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
 SWITCHES, IDLE = "context switches per message", "% of a core per node"
 CORES, BUSIEST = "CPU cores", "CPU µs per message of the busiest thread"
 RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", CORES)
+CONFIRM_P50, CONFIRM_P99 = "confirm p50 ms", "confirm p99 ms"
+NULL_BROKER = "Null broker"
 
 
 class Load(NamedTuple):
@@ -49,12 +52,13 @@ MANY = "--queues 60 --publishers 60 --consumers 60 --window 1 --prefetch 10 --si
 LOADS = {
     "idle": Load("Idle, 10 queues", (IDLE,)),
     "steady": Load("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
+    "fifty": Load("1,000/s, 1 KiB, 50 queues", LATENCY, "--rate 1000 --queues 50 --publishers 50 --consumers 50", is_spread=True),
     "slow": Load("2,000/s, 1 KiB, 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
     "many": Load("60 queues, each confirm awaited, 1 KiB", (*RATE, CPU, BUSIEST, SWITCHES), MANY, is_spread=True),
     "perftest": Load("60 queues, driven by PerfTest", RATE, MANY, is_spread=True),
     "work": Load("Work queue: 3 publishers, 20 workers, 1 KiB", (*RATE, "delivered/s"),
                  "--publishers 3 --window 5 --consumers 20 --prefetch 1 --single-acks", is_spread=True),
-    "awaited": Load("One publisher, each confirm awaited, 100 B", RATE, "--size 100 --window 1"),
+    "awaited": Load("One publisher, each confirm awaited, 100 B", (*RATE, CONFIRM_P50, CONFIRM_P99), "--size 100 --window 1"),
     "declare": Load("`queue.declare`, 1 connection", ("declared/s",)),
     "declares": Load("`queue.declare`, 10 connections", ("declared/s",)),
     "small": Load("100 B, 1,000 unconfirmed", RATE, "--size 100"),
@@ -69,6 +73,8 @@ LOADS = {
 DECLARING_CONNECTIONS = {"declare": 1, "declares": 10}
 # These run only on request, and only on Warren. The backlog needs 30 GB of disk, and RabbitMQ 4 refuses such messages.
 ON_REQUEST = ("backlog", "giants")
+# The null broker has no streams or backlogs, and supports only the clients of `warren bench`.
+NULL_BROKER_LOADS = ("steady", "fifty", "slow", "many", "work", "awaited", "small", "large", "ten", "huge")
 GIANTS = ["--size", "100000000", "--rate", "1", "--window", "1", "--queue-prefix", "giants"]
 
 
@@ -109,6 +115,7 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
     rate, latency = report["confirm_rate"], report["end_to_end_latency"]
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     figures = {"confirmed/s": rate, "delivered/s": report["deliver_rate"], "p50 ms": latency["p50"], "p99 ms": latency["p99"],
+               CONFIRM_P50: report["confirm_latency"]["p50"], CONFIRM_P99: report["confirm_latency"]["p99"],
                WRITTEN: (written_bytes(broker.pids) - written) / stored}
     if used:
         figures |= {CORES: used.cores, CPU: used.cores * 1e6 / rate, BUSIEST: used.busiest * 1e6 / rate, SWITCHES: used.switches / rate}
@@ -167,6 +174,17 @@ def cluster(name: str, program: str, nodes: int, settings: list[str]) -> Iterato
 
 
 @contextlib.contextmanager
+def null_broker(program: str) -> Iterator[Broker]:
+    """A new process of tests/null-broker."""
+    with subprocess.Popen([program], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout
+            yield Broker(NULL_BROKER, [process.stdout.readline().strip()], [process.pid])
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
 def frozen(pids: list[int]) -> Iterator[None]:
     """Suspends these processes. RabbitMQ's nodes tolerate this for half a minute."""
     try:
@@ -187,7 +205,7 @@ def share_of_limit(title: str, rate: float, machine: limits.Limits) -> str:
 
 def show(figures: dict[tuple[str, str], dict[str, list[float]]], names: list[str], machine: limits.Limits) -> None:
     """Prints the medians. In brackets is the first broker's figure divided by each of the others, with its range over the rounds."""
-    print("| load | figure |", " | ".join(names), "| share of the limit |\n| --- | --- |" + " --: |" * (len(names) + 1))
+    print("| load | figure |", " | ".join(names), "| share of the I/O limit |\n| --- | --- |" + " --: |" * (len(names) + 1))
     for (load, figure), rounds in figures.items():
         medians = {name: statistics.median(values) for name, values in rounds.items()}
         cells = {name: f"{value:,.0f}" if value >= 100 else f"{value:.2f}" for name, value in medians.items()}
@@ -205,6 +223,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("warren")
     parser.add_argument("--beside", nargs="+", default=[], metavar="PROGRAM", help="other builds of Warren")
+    parser.add_argument("--null-broker", metavar="PROGRAM", help="a build of tests/null-broker")
     parser.add_argument("--rabbitmq", nargs="+", metavar="URI", help="of RabbitMQ's nodes")
     parser.add_argument("--rabbitmq-version", choices=["3.10", "4.2"], default="3.10")
     parser.add_argument("--pids", nargs="+", type=int, default=[], help="of RabbitMQ's nodes")
@@ -215,7 +234,10 @@ def main() -> None:
     parser.add_argument("--threads", nargs="+", type=int, default=[], help="measure Warren with each of these numbers of worker threads")
     given = parser.parse_args()
     programs = {f"Warren, node.threads={count}": (given.warren, [f"node.threads={count}"]) for count in given.threads}
-    programs = (programs or {"Warren": (given.warren, [])}) | {pathlib.Path(program).name: (program, []) for program in given.beside}
+    programs = (programs or {"Warren": (given.warren, [])}) | {program: (program, []) for program in given.beside}
+    starters = {name: functools.partial(cluster, name, program, given.nodes, settings) for name, (program, settings) in programs.items()}
+    if given.null_broker:
+        starters[NULL_BROKER] = functools.partial(null_broker, given.null_broker)
     kinds: dict[str, str | None] = {}
     if given.rabbitmq and given.rabbitmq_version == "3.10":
         kinds["3.10 mirrored classic"] = None
@@ -226,6 +248,8 @@ def main() -> None:
 
     def measure(broker: Broker, load: str) -> None:
         title, wanted, how, is_spread = LOADS[load]
+        if broker.name == NULL_BROKER and load not in NULL_BROKER_LOADS:
+            return
         if load in DECLARING_CONNECTIONS:
             found = declare(broker, DECLARING_CONNECTIONS[load])
         elif load == "idle":
@@ -249,9 +273,10 @@ def main() -> None:
     warm = ["--messages", "150000"]
     for rival in rivals:
         bench(given.warren, rival, warm)
-    for _ in range(given.rounds):
-        for name, (program, settings) in programs.items():
-            with cluster(name, program, given.nodes, settings) as ours:
+    for number in range(given.rounds):
+        # The order alternates, because a broker inherits the disk's backlog from its predecessor.
+        for name in reversed(starters) if number % 2 else starters:
+            with starters[name]() as ours:
                 bench(given.warren, ours, warm)
                 for load in given.only:
                     with frozen(given.pids):
@@ -263,7 +288,7 @@ def main() -> None:
                 measure(rival, load)
     with frozen(given.pids):
         machine = limits.measure()
-    show(figures, [*programs, *kinds], machine)
+    show(figures, [*starters, *kinds], machine)
 
 
 if __name__ == "__main__":
