@@ -9,7 +9,8 @@ use std::time::SystemTime;
 use chrono::DateTime;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber};
+use tracing::subscriber::Interest;
+use tracing::{Event, Metadata, Subscriber, span};
 use tracing_subscriber::filter::{FilterExt, Targets};
 use tracing_subscriber::fmt::FormattedFields;
 use tracing_subscriber::fmt::format::{DefaultFields, JsonFields};
@@ -32,6 +33,12 @@ use crate::text;
 /// # Errors
 /// The log file cannot be opened, or the process logs already.
 pub fn init(config: &LogConfig) -> io::Result<LogLines> {
+    let (outputs, lines) = open_outputs(config)?;
+    tracing_subscriber::registry().with(outputs).try_init().map_err(io::Error::other)?;
+    Ok(lines)
+}
+
+fn open_outputs(config: &LogConfig) -> io::Result<(Outputs, LogLines)> {
     let console = match config.console {
         Console::Stderr => Some(BoxMakeWriter::new(io::stderr)),
         Console::Stdout => Some(BoxMakeWriter::new(io::stdout)),
@@ -48,16 +55,62 @@ pub fn init(config: &LogConfig) -> io::Result<LogLines> {
     let (mut layers, usage): (Vec<_>, _) = outputs.into_iter().unzip();
     report_dropped(usage)?;
     let published = control.add(filter(config));
-    let (tap, lines) = LogTap::new(Arc::new(control));
+    let (tap, lines) = LogTap::new(Arc::new(control.clone()));
     // Publishing lines causes logs below this level. If those were published as well, it would
     // never end.
     layers.push(Messages(tap).with_filter(published.and(LevelFilter::INFO)).boxed());
-    tracing_subscriber::registry().with(layers).try_init().map_err(io::Error::other)?;
-    Ok(lines)
+    Ok((Outputs { layers, control }, lines))
+}
+
+/// All outputs as one layer, which does not notify them when a span is entered or exited. A connection enters its span at every
+/// wake-up, and each output would look the span up and lock its filter only to ignore the call. The registry still tracks the
+/// current span, so lines keep their context.
+struct Outputs {
+    layers: Vec<Box<dyn Layer<Registry> + Send + Sync>>,
+    control: Control,
+}
+
+impl Layer<Registry> for Outputs {
+    fn on_layer(&mut self, registry: &mut Registry) {
+        self.layers.on_layer(registry);
+    }
+
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        // The subscriber cannot see the filters through this layer, and would evaluate a disabled callsite at every call.
+        if self.control.enables(metadata) { self.layers.register_callsite(metadata) } else { Interest::never() }
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        self.layers.max_level_hint()
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>, context: Context<'_, Registry>) -> bool {
+        self.layers.enabled(metadata, context)
+    }
+
+    fn on_new_span(&self, attributes: &span::Attributes<'_>, id: &span::Id, context: Context<'_, Registry>) {
+        self.layers.on_new_span(attributes, id, context);
+    }
+
+    fn on_record(&self, id: &span::Id, values: &span::Record<'_>, context: Context<'_, Registry>) {
+        self.layers.on_record(id, values, context);
+    }
+
+    fn event_enabled(&self, event: &Event<'_>, context: Context<'_, Registry>) -> bool {
+        self.layers.event_enabled(event, context)
+    }
+
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, Registry>) {
+        self.layers.on_event(event, context);
+    }
+
+    fn on_close(&self, id: span::Id, context: Context<'_, Registry>) {
+        self.layers.on_close(id, context);
+    }
 }
 
 /// The filters of all outputs.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Control(Vec<reload::Handle<Targets, Registry>>);
 
 impl Control {
@@ -65,6 +118,12 @@ impl Control {
         let (filter, handle) = reload::Layer::new(filter);
         self.0.push(handle);
         filter
+    }
+
+    /// Whether any filter accepts the callsite.
+    fn enables(&self, metadata: &Metadata<'_>) -> bool {
+        let accepts = |filter: &Targets| filter.would_enable(metadata.target(), metadata.level());
+        self.0.iter().any(|handle| handle.with_current(accepts).unwrap_or(true))
     }
 }
 
@@ -200,10 +259,31 @@ const fn level_filter(level: Level) -> LevelFilter {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use tracing::Level as Is;
 
     use super::*;
+
+    #[test]
+    fn lines_have_their_span_and_follow_the_level() {
+        for (format, context) in [(LogFormat::Text, "connection{number=7}"), (LogFormat::Json, r#""number":7"#)] {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("log");
+            let config = LogConfig { console: Console::Off, file: Some(path.clone()), format, ..LogConfig::default() };
+            let (outputs, _lines) = open_outputs(&config).unwrap();
+            let control = outputs.control.clone();
+            let _logging = tracing::subscriber::set_default(tracing_subscriber::registry().with(outputs));
+            let span = tracing::info_span!("connection", number = 7);
+            for level in [Level::Info, Level::Debug, Level::Info] {
+                control.set_level(level).unwrap();
+                span.in_scope(|| tracing::debug!("inside"));
+            }
+            tracing::info!("outside");
+            let log = std::fs::read_to_string(path).unwrap();
+            assert_eq!(log.lines().map(|line| line.contains(context)).collect::<Vec<_>>(), [true, false], "{log}");
+        }
+    }
 
     #[test]
     fn modules_have_their_own_levels() {
