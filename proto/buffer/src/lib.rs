@@ -17,6 +17,15 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
+/// Like [`crc32c`], for the concatenated parts.
+#[inline(never)]
+#[must_use]
+pub fn crc32c_of_parts(parts: &[Bytes]) -> u32 {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    parts.iter().for_each(|part| digest.update(part));
+    digest.finalize() as u32
+}
+
 /// The CRC-32 (as in gzip) of the concatenated parts. Like [`crc32c`], it must be compiled here, so it is not generic.
 #[inline(never)]
 #[must_use]

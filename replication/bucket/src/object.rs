@@ -11,8 +11,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use crc_fast::{CrcAlgorithm, Digest};
-use warren_buffer::crc32c;
+use warren_buffer::{SHARE_FROM, crc32c, crc32c_of_parts};
 use warren_replication::archive::{Change, WriterId};
 use warren_replication::record::{self, RecordError};
 use warren_replication::types::{Index, Position, QueueId};
@@ -22,8 +21,6 @@ use crate::EntriesKey;
 const MAGIC: &[u8] = b"WARRENA1";
 /// The maximum size of a block with several entries. A block is the smallest unit of a read.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Smaller entries are copied together, because each part of an object may cost a system call.
-const MIN_SHARED_BYTES: usize = 16 << 10;
 const ROW_BYTES: usize = 12;
 const LENGTH_BYTES: usize = 4;
 
@@ -97,7 +94,7 @@ impl ObjectBuilder {
             self.end_block();
         }
         self.copied.put_u32_le(entry.len() as u32);
-        if entry.len() < MIN_SHARED_BYTES {
+        if entry.len() < SHARE_FROM {
             self.copied.extend_from_slice(entry);
         } else {
             self.end_part();
@@ -124,11 +121,9 @@ impl ObjectBuilder {
     fn end_block(&mut self) {
         self.end_part();
         if !self.block.is_empty() {
-            let mut checksum = Digest::new(CrcAlgorithm::Crc32Iscsi);
-            self.block.iter().for_each(|part| checksum.update(part));
             self.header.put_u32_le(std::mem::take(&mut self.block_entries));
             self.header.put_u32_le(std::mem::take(&mut self.block_bytes) as u32);
-            self.header.put_u32_le(checksum.finalize() as u32);
+            self.header.put_u32_le(crc32c_of_parts(&self.block));
             self.object.parts.append(&mut self.block);
         }
     }
