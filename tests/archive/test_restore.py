@@ -3,7 +3,9 @@
 import datetime
 import re
 import shutil
+import subprocess
 import time
+import types
 import unittest
 
 import confluent_kafka
@@ -11,7 +13,8 @@ import pika
 from tests.archive.backlogs import STREAM, await_restorable, consume, directory_of, numbers, publish
 from tests.archive.s3 import S3
 from tests.kafka.harness import KafkaCluster
-from tests.support.cluster import TIMEOUT, Cluster, Node, NotYet, eventually
+from tests.remote.sites import Relay
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, Node, NotYet, eventually
 
 # Settles and consumer offsets are restored as of this many seconds earlier.
 MARGIN = 5
@@ -61,6 +64,17 @@ def commit(consumer: confluent_kafka.Consumer, offset: int) -> object:
         raise NotYet(error) from error
 
 
+class LosesResults(Relay):
+    """A relay to a node's HTTP port that breaks the connection when the node reports restored messages."""
+
+    def __init__(self, node: Node):
+        super().__init__(types.SimpleNamespace(host=node.host, port=int(node.http.rpartition(":")[2])))
+
+    def observe(self, data: bytes) -> None:
+        if b'"restored":' in data:
+            raise ConnectionResetError
+
+
 class Restores(unittest.TestCase):
     def test_a_lost_cluster_is_restored_with_every_kind_of_queue(self) -> None:
         with KafkaCluster(*s3.settings("lost")) as cluster:
@@ -77,6 +91,7 @@ class Restores(unittest.TestCase):
             [delayed] = node.get("/api/exchanges/%2F/later/scheduled")["messages"]
             with group(node) as consumer:
                 eventually("committed", lambda: commit(consumer, 4))
+                committed = now()
             await_restorable(node)
             leader = cluster.leader_of("plain")
             leader.kill()
@@ -91,6 +106,8 @@ class Restores(unittest.TestCase):
         with KafkaCluster(*s3.settings("lost"), nodes=1) as cluster:
             [node] = cluster.nodes
             self.assertIn("contains 32 messages", restore(node, "latest", "--check"))
+            self.assertIn("offsets of queue 'events'", restore(node, committed, "--queue", "events", "--check"))
+            self.assertNotIn("warning", restore(node, at, "--queue", "events", "--check"))
             self.assertEqual(node.get("/api/queues"), [])
             self.assertIn("queue 'local' in vhost '/' was not archived", restore(node, at))
             self.assertEqual(drain(node, "plain"), list(range(1, 11)))
@@ -153,6 +170,27 @@ class Restores(unittest.TestCase):
             for key in s3.objects(directory):
                 s3.delete(key)
             eventually("alone", lambda: node.get("/api/archive")["conflict"] is None)
+
+    def test_an_outage_hides_neither_the_last_point_nor_a_short_lived_queue(self) -> None:
+        with Cluster(*s3.settings("outage"), nodes=1) as cluster:
+            [node] = cluster.nodes
+            archive(node)
+            before = now()
+            await_restorable(node)
+            with s3.outage():
+                node.kill()
+                cluster.up()
+                eventually("remembered", lambda: node.get("/api/archive")["restorable_age_seconds"] is not None)
+                node.declare("brief")
+                publish(node, "brief", [0])
+                at = now()
+                with node.channel() as channel:
+                    channel.queue_delete("brief")
+            await_restorable(node)
+            warning = "queue 'brief' in vhost '/' existed around that time"
+            self.assertIn(warning, restore(node, at, "--check"))
+            self.assertIn(warning, restore(node, at, "--queue", "brief", status=1))
+            self.assertNotIn("warning", restore(node, at, "--queue", "first", "--check") + restore(node, before, "--check"))
 
     def test_manifests_expire_with_the_window(self) -> None:
         with Cluster(*s3.settings("window", restore_window="2s"), nodes=1) as cluster:
@@ -245,6 +283,24 @@ class SameCluster(unittest.TestCase):
         self.assertEqual(drain(node, "broken"), [1])
         s3.put(objects[0], s3.get(objects[0])[::-1])
         self.assertIn("missing from the bucket", restore(node, at, "--queue", "broken", "--check", status=1))
+
+    def test_one_copy_of_the_heads_and_manifests_suffices(self) -> None:
+        self.fill("spared", range(1))
+        outdated = {key: s3.get(key) for key in s3.objects("same/") if re.search(r"/(heads|manifests)/[^.]+$", key)}
+        at = self.fill("spared", range(1, 2))
+        # The last fault is a write that has timed out, and takes effect after a later one.
+        for fault in (s3.delete, lambda key: s3.put(key, b"damaged"), lambda key: s3.put(key, outdated[key])):
+            for key in outdated:
+                fault(key)
+            self.assertIn("contains 2 messages", restore(self.node, at, "--queue", "spared", "--check"))
+
+    def test_a_request_without_a_response_is_not_counted_as_zero(self) -> None:
+        at, relay = self.fill("uncounted", range(2)), LosesResults(self.node)
+        self.addCleanup(relay.close)
+        drain(self.node, "uncounted")
+        command = [WARREN, "restore", "--at", at, "--queue", "uncounted", "--node", f"http://127.0.0.1:{relay.port}"]
+        self.assertIn("restored an unknown number of 2", subprocess.run(command, check=False, capture_output=True, text=True).stdout)
+        self.assertIn("2 already restored", restore(self.node, at, "--queue", "uncounted"))
 
     def test_invalid_requests_are_explained(self) -> None:
         self.assertIn("in the future", restore(self.node, "2999-01-01T00:00:00Z", status=1))

@@ -36,8 +36,8 @@ pub(super) fn start(
     let shards = Arc::new(node.shards.clone());
     let points = RestorePoints::new(node.clone(), node.membership.clone(), node.archiver.clone());
     tasks.spawn({
-        let (points, shards) = (points.clone(), node.shards.clone());
-        async move { points.run(&shards).await }
+        let (points, node) = (points.clone(), Arc::clone(node));
+        async move { points.run(&node.shards, &node.config.node.data).await }
     });
     let metrics = Arc::new(
         Metrics::new(node.clone(), shards.clone(), Arc::clone(&node.registry))

@@ -11,6 +11,8 @@ use super::backup::{bar, moment};
 use super::client::{Client, Target};
 use super::{CliError, output, parse_time};
 
+const SHORT_LIVED: &str = "existed around that time, but was deleted before the archive had recorded it";
+
 /// Brings messages and definitions of a backup back to a new or existing cluster, and
 /// says what is missing. Interrupted, it can be run again: nothing comes back twice.
 #[derive(Debug, clap::Args)]
@@ -89,26 +91,29 @@ struct Selection {
 }
 
 fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection, CliError> {
-    let select = |source: &dyn Files, manifest: &mut Manifest, origin: &str| {
+    let select = |source: &dyn Files, manifest: &mut Manifest, origin: &str, hint: Option<String>| {
         let restore = restore_of(args, source, client, manifest);
         let skipped = restore.select(&mut manifest.queues, scope)?;
         let unread = restore.select_unread(std::mem::take(&mut manifest.unread), scope);
         if scope.queue.is_some() && manifest.queues.is_empty() && skipped.is_empty() && unread.is_empty() {
-            return Err(CliError::Failed(format!("{origin} does not contain {scope}")));
+            let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            return Err(CliError::Failed(format!("{origin} does not contain {scope}{hint}")));
         }
         Ok(Summary { skipped, unread, ..Summary::default() })
     };
     if let Some(path) = &args.from {
         let source = Source::open(path)?;
         let (mut manifest, origin) = (source.manifest()?, path.display().to_string());
-        let summary = select(&source, &mut manifest, &origin)?;
+        let summary = select(&source, &mut manifest, &origin, None)?;
         return Ok(Selection { source: Box::new(source), manifest, origin, summary });
     }
     let mut past = Past::open(Client::new(&args.target), args.from_cluster.as_deref(), args.at.and_then(|at| at.0))?;
     let mut manifest = past.manifest();
     let origin = format!("the archive of cluster '{}' at {}", manifest.cluster, moment(manifest.time));
-    let mut summary = select(&past, &mut manifest, &origin)?;
-    let shortfalls = summary.archive.insert(past.load(&mut manifest.queues, args.jobs));
+    let short_lived = past.short_lived(scope);
+    let hint = short_lived.first().map(|queue| format!("{queue} {SHORT_LIVED}"));
+    let mut summary = select(&past, &mut manifest, &origin, hint)?;
+    let shortfalls = summary.archive.insert(Shortfalls { short_lived, ..past.load(&mut manifest.queues, args.jobs) });
     if manifest.queues.is_empty() && summary.skipped.is_empty() && shortfalls.errors.is_empty() {
         shortfalls.errors.push(format!("{origin} has no messages of the selected queues"));
     }
@@ -152,7 +157,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print_shortfalls(Shortfalls { errors, unarchived, ended }: &Shortfalls) -> Result<(), CliError> {
+fn print_shortfalls(shortfalls: &Shortfalls) -> Result<(), CliError> {
+    let Shortfalls { errors, unarchived, ended, short_lived, earlier_offsets } = shortfalls;
+    for queue in short_lived {
+        output::say(&format!("warning: {queue} {SHORT_LIVED}"))?;
+    }
+    for queue in earlier_offsets {
+        output::say(&format!(
+            "warning: the consumer offsets of {queue} are from five seconds earlier, so its consumers, including \
+             transactional ones, process some messages again"
+        ))?;
+    }
     for queue in unarchived {
         output::say(&format!("warning: {queue} was not archived at that time, so only its definition is available"))?;
     }
@@ -165,6 +180,15 @@ fn print_shortfalls(Shortfalls { errors, unarchived, ended }: &Shortfalls) -> Re
     errors.iter().try_for_each(|error| output::say(error))
 }
 
+/// Formats a number of messages, which `is_partial` if it lacks those of a failed request.
+fn count(messages: u64, is_partial: bool) -> String {
+    match (messages, is_partial) {
+        (_, false) => messages.to_string(),
+        (0, true) => "an unknown number".to_owned(),
+        (_, true) => format!("at least {messages}"),
+    }
+}
+
 fn print_outcomes(args: &Args, origin: &str, done: &[QueueOutcome]) -> Result<(), CliError> {
     let header = ["vhost", "queue", "in the backup", "restored", "already restored", "backup ends at"];
     // Unused queues are omitted.
@@ -174,7 +198,8 @@ fn print_outcomes(args: &Args, origin: &str, done: &[QueueOutcome]) -> Result<()
         // Numbers count from 0.
         let last = next.checked_sub(1).map_or_else(|| "the beginning".to_owned(), |last| format!("offset {last}"));
         let behind = format!("{last}, {}", moment(*time));
-        [vhost.clone(), name.clone(), messages.to_string(), restored.to_string(), known.to_string(), behind]
+        let [restored, known] = [*restored, *known].map(|messages| count(messages, back.is_count_partial));
+        [vhost.clone(), name.clone(), messages.to_string(), restored, known, behind]
     });
     output::table(header, rows)?;
     for back in done {
@@ -204,6 +229,7 @@ fn print_outcomes(args: &Args, origin: &str, done: &[QueueOutcome]) -> Result<()
         )?;
     }
     let sum = |of: fn(&QueueOutcome) -> u64| done.iter().map(of).sum::<u64>();
+    let is_partial = done.iter().any(|back| back.is_count_partial);
     let all = sum(|back| back.messages);
     let present = Some(sum(|back| back.present)).filter(|count| *count > 0);
     let present = present.map(|count| format!("; {count} still in their original queues")).unwrap_or_default();
@@ -213,9 +239,9 @@ fn print_outcomes(args: &Args, origin: &str, done: &[QueueOutcome]) -> Result<()
         }
         false => format!(
             "restored {} of {}; {} already restored{present}",
-            sum(|back| back.restored),
+            count(sum(|back| back.restored), is_partial),
             plural(all, "message"),
-            sum(|back| back.known)
+            count(sum(|back| back.known), is_partial)
         ),
     })
 }

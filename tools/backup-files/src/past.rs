@@ -11,7 +11,7 @@ use warren_http_client::Client;
 use warren_http_client::model::{ArchiveContents, ArchivePlan, ArchivedQueue};
 
 use super::BackupError;
-use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue};
+use super::manifest::{FORMAT, Manifest, SavedFile, SavedQueue, Scope};
 use super::parts::state_file;
 use super::restore::{Files, in_parallel};
 
@@ -40,6 +40,10 @@ pub struct Shortfalls {
     pub unarchived: Vec<String>,
     /// The queues whose archives end early, each with that time in milliseconds since 1970.
     pub ended: Vec<(String, u64)>,
+    /// The queues that may have existed, but were deleted before the archive had recorded them.
+    pub short_lived: Vec<String>,
+    /// The streams whose consumers will read some messages again, because their last offsets are left out.
+    pub earlier_offsets: Vec<String>,
 }
 
 impl Past {
@@ -65,6 +69,15 @@ impl Past {
         Manifest { format: FORMAT, cluster: cluster.clone(), number, time, queues, ..Manifest::default() }
     }
 
+    /// Describes the queues in this scope for [`Shortfalls::short_lived`].
+    #[must_use]
+    pub fn short_lived(&self, scope: &Scope) -> Vec<String> {
+        let queues = &self.plan.short_lived;
+        let named = queues.named.iter().filter(|(vhost, name)| scope.has(vhost, name));
+        let unnamed = queues.has_unnamed.then(|| "at least one queue of unknown name".to_owned());
+        named.map(|(vhost, name)| format!("queue '{name}' in vhost '{vhost}'")).chain(unnamed).collect()
+    }
+
     /// Has the node verify these queues, `jobs` at a time, and adds their files. Removes those that it cannot read.
     pub fn load(&mut self, queues: &mut Vec<SavedQueue>, jobs: usize) -> Shortfalls {
         let requests: BTreeMap<u64, &str> =
@@ -74,7 +87,11 @@ impl Past {
         let mut shortfalls = Shortfalls { errors: self.plan.damage.clone(), ..Shortfalls::default() };
         queues.retain_mut(|queue| {
             let name = format!("queue '{}' in vhost '{}'", queue.name, queue.vhost);
-            match all.remove(&queue.id).map(|contents| self.add_files(queue, contents?)) {
+            let contents = all.remove(&queue.id);
+            if matches!(contents, Some(Ok(ArchiveContents { has_earlier_positions: true, .. }))) {
+                shortfalls.earlier_offsets.push(name.clone());
+            }
+            match contents.map(|contents| self.add_files(queue, contents?)) {
                 None => shortfalls.unarchived.push(name),
                 Some(Err(error)) => shortfalls.errors.push(format!("{name} cannot be restored: {error}")),
                 Some(Ok(damage)) => {

@@ -82,6 +82,9 @@ pub struct QueueOutcome {
     pub restored: u64,
     /// Messages that an earlier run had restored, or that the queue has kept through a recovery.
     pub known: u64,
+    /// Whether `restored` and `known` are lower bounds, because a request failed and may have been applied in part.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_count_partial: bool,
     /// Messages that were skipped, because the queue that they were saved from still has them.
     pub present: u64,
     /// Whether the target is the queue that the messages were saved from.
@@ -122,6 +125,7 @@ impl QueueOutcome {
         self.messages += other.messages;
         self.restored += other.restored;
         self.known += other.known;
+        self.is_count_partial |= other.is_count_partial;
         self.present += other.present;
         self.is_original |= other.is_original;
         self.next += other.next;
@@ -324,7 +328,7 @@ impl Restore<'_> {
                     Err(ClientError::Refused { status: 404, .. }) => {
                         outcome.error = Some("the queue does not exist: restore its definitions too".to_owned());
                     }
-                    Err(error) => outcome.error = Some(error.to_string()),
+                    Err(error) => (outcome.error, outcome.is_count_partial) = (Some(error.to_string()), true),
                 },
             }
         }

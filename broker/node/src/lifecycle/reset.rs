@@ -23,8 +23,17 @@ const LEAVING: &str = "reset.leaving";
 /// The data is being deleted. The marker holds the new [`Record`], and becomes its file afterwards.
 const ERASING: &str = "reset.erasing";
 /// The node's files apart from the store's. The file with the node's name stays.
-const FILES: [&str; 7] =
-    ["incidents.json", "incidents.new", "maintenance", "policy-file.seen", "scrub.json", "scrub.part", LEAVING];
+const FILES: [&str; 9] = [
+    "incidents.json",
+    "incidents.new",
+    "maintenance",
+    "policy-file.seen",
+    "restorable.json",
+    "restorable.part",
+    "scrub.json",
+    "scrub.part",
+    LEAVING,
+];
 /// How long a node waits for a majority that confirms its removal.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(30);
 

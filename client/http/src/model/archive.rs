@@ -1,5 +1,7 @@
 //! The JSON types of archives, and of restores from them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -54,8 +56,19 @@ pub struct ArchivePlan {
     pub definitions: Value,
     /// The queues.
     pub queues: Vec<ArchivedQueue>,
+    /// The queues that may have existed at the time, but cannot be restored.
+    pub short_lived: ShortLivedQueues,
     /// The objects that the plan depends on, but that are missing or damaged.
     pub damage: Vec<String>,
+}
+
+/// Durable queues that were deleted before the archive had recorded their declarations.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShortLivedQueues {
+    /// Their virtual hosts and names.
+    pub named: BTreeSet<(String, String)>,
+    /// Whether there may be others, whose names are unknown.
+    pub has_unnamed: bool,
 }
 
 /// A queue or partition of an [`ArchivePlan`].
@@ -80,6 +93,8 @@ pub struct ArchiveContents {
     pub note: Value,
     /// Set if the archive is only known to be complete up to this earlier time, in milliseconds since 1970.
     pub ends_at: Option<u64>,
+    /// Whether consumer offsets that were stored just before the time are left out.
+    pub has_earlier_positions: bool,
     /// The first of its objects that is missing or damaged.
     pub damage: Option<String>,
 }

@@ -106,7 +106,13 @@ impl Backups {
         parts.extend(part.map(|part| part.finish(head)));
         let damage = past.damage.clone().or(entries.damage.filter(|_| !extraction.is_complete()));
         let note = serde_json::to_value(extraction.finish()).unwrap_or_default();
-        Ok(ArchiveContents { parts, note, ends_at: past.ends_at, damage })
+        Ok(ArchiveContents {
+            parts,
+            note,
+            ends_at: past.ends_at,
+            has_earlier_positions: past.has_earlier_positions,
+            damage,
+        })
     }
 
     /// Reads the messages of a part as backup records.

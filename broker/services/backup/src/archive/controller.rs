@@ -203,30 +203,38 @@ impl<'a> Controller<'a> {
         }
         let (node, has_begun) = (self.node.clone(), !self.marker.manifests.is_empty());
         self.marker.name = globals::cluster_name(&*node.cluster);
-        let name = self.marker.name.clone();
+        let (name, first_new) = (self.marker.name.clone(), self.marker.next_queue);
         let export = tokio::task::spawn_blocking(move || {
             // The state includes the entries up to the first index, and none after the second one.
             let applied = *node.membership.applied().borrow();
             let catalog = node.cluster.catalog();
             let placement = Placement::new(node.membership.history().last_index(), leaders(&catalog).collect());
             let is_wanted = has_begun || !placement.queues.is_empty();
-            let manifest = is_wanted.then(|| Manifest::of(&catalog, name, node.cluster.rabbitmq_version()));
+            let missed = {
+                let mut declarations = node.declarations.lock();
+                declarations.observe(&catalog);
+                has_begun.then(|| declarations.missed(first_new, |id| catalog.was_deleted(id))).flatten()
+            };
+            let manifest = is_wanted.then(|| Manifest::of(&catalog, name, node.cluster.rabbitmq_version(), missed));
+            let next_queue = catalog.next_queue();
             drop(catalog);
             let encoded = manifest.map(|manifest| document::encode(&manifest));
-            (applied, placement, encoded.map(|bytes| (document::digest(&bytes), bytes)))
+            (applied, next_queue, placement, encoded.map(|bytes| (document::digest(&bytes), bytes)))
         });
-        let (applied, placement, manifest) = export.await?;
+        let (applied, next_queue, placement, manifest) = export.await?;
         if let Some((digest, bytes)) = manifest {
             let Marker { cluster, time: changed_after, point, .. } = self.marker;
             match self.marker.manifests.last() {
                 Some(last) if last.digest == digest && self.applied.is_some() => {}
                 // The object may have been lost.
-                Some(last) if last.digest == digest => self.bucket.put(&last.key(cluster), bytes).await?,
+                Some(last) if last.digest == digest => {
+                    document::put_twice(self.bucket, &last.key(cluster), bytes).await?
+                }
                 last => {
                     let time = clock::wall().max(last.map_or(0, |last| last.time + 1));
                     let changed_after = if changed_after < clock::wall() { changed_after } else { 0 };
                     let added = ManifestRef { time, digest, changed_after, point: point.unwrap_or(0) };
-                    self.bucket.put(&added.key(cluster), bytes).await?;
+                    document::put_twice(self.bucket, &added.key(cluster), bytes).await?;
                     self.marker.since = if has_begun { self.marker.since } else { time };
                     self.marker.manifests.push(added);
                 }
@@ -236,7 +244,7 @@ impl<'a> Controller<'a> {
             self.awaited.take_if(|(_, awaited)| awaited.has_moved(&placement));
             self.placement = Arc::new(placement);
         }
-        self.applied = Some(applied);
+        (self.applied, self.marker.next_queue) = (Some(applied), next_queue);
         Ok(())
     }
 
@@ -294,15 +302,19 @@ impl<'a> Controller<'a> {
 
         let stored = self.bucket.list(&manifest::directory(cluster)).await?;
         let [oldest, newest] = [manifests.first(), manifests.last()].map(|it| it.map(|it| it.key(cluster)));
-        if !stored.iter().any(|listed| Some(&listed.key) == newest.as_ref()) {
+        let is_stored = |key: &String| stored.iter().any(|listed| listed.key == *key);
+        if !newest.is_some_and(|key| document::copies(&key).iter().all(is_stored)) {
             self.applied = None;
         }
         expired.extend(stored.into_iter().map(|listed| listed.key).filter(|key| Some(key) < oldest.as_ref()));
 
         // A process whose report has not arrived yet has written its pages more recently.
         let mut pages = self.bucket.list(&heads::directory(cluster)).await?;
-        let needed: BTreeSet<String> =
-            authors.iter().flat_map(|(id, it)| (0..it.pages).map(|page| heads::key(cluster, *id, page))).collect();
+        let needed: BTreeSet<String> = authors
+            .iter()
+            .flat_map(|(id, it)| (0..it.pages).map(|page| heads::key(cluster, *id, page)))
+            .flat_map(|key| document::copies(&key))
+            .collect();
         pages.retain(|page| !needed.contains(&page.key) && page.modified < since.saturating_sub(2 * REWRITE_PERIOD));
         expired.extend(pages.into_iter().map(|page| page.key));
 

@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 use warren_bucket::{Bucket, BucketError};
 
+use super::unless_lost;
+
 const FORMAT: &str = "warren-1";
 
 /// The first half of the SHA-256, in hexadecimal digits.
@@ -25,6 +27,27 @@ pub(super) fn encode(value: &impl Serialize) -> Bytes {
 
 pub(super) async fn get<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Result<T, BucketError> {
     decode(&bucket.get(key).await?).ok_or_else(|| BucketError::Damaged(key.to_owned()))
+}
+
+/// The keys of a document that is stored twice.
+pub(super) fn copies(key: &str) -> [String; 2] {
+    [key.to_owned(), format!("{key}.copy")]
+}
+
+pub(super) async fn put_twice(bucket: &Bucket, key: &str, contents: Bytes) -> Result<(), BucketError> {
+    for key in copies(key) {
+        bucket.put(&key, contents.clone()).await?;
+    }
+    Ok(())
+}
+
+/// Reads an intact copy of a document that never changes.
+pub(super) async fn get_either<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Result<T, BucketError> {
+    let [first, second] = copies(key);
+    if let Some(document) = unless_lost(get(bucket, &first).await, drop)? {
+        return Ok(document);
+    }
+    get(bucket, &second).await
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {

@@ -31,6 +31,14 @@ pub(super) struct Head {
 
 type Page = BTreeMap<QueueId, Head>;
 
+#[derive(Serialize, Deserialize)]
+struct StoredPage<P> {
+    /// Grows with each write of the author.
+    version: u64,
+    history: History,
+    heads: P,
+}
+
 pub(super) fn directory(cluster: u64) -> String {
     format!("{}/heads", cluster_directory(cluster))
 }
@@ -47,6 +55,7 @@ pub(super) struct Heads {
     /// The queues that are no longer archived here, and since when. A deleted queue stays restorable through its head.
     retired: BTreeMap<QueueId, u64>,
     unwritten: BTreeSet<usize>,
+    version: u64,
 }
 
 impl Heads {
@@ -108,7 +117,9 @@ impl Heads {
         history: &History,
     ) -> Result<usize, BucketError> {
         while let Some(&page) = self.unwritten.first() {
-            bucket.put(&key(cluster, author, page), document::encode(&(history.tail(), &self.pages[page]))).await?;
+            self.version += 1;
+            let stored = StoredPage { version: self.version, history: history.tail(), heads: &self.pages[page] };
+            document::put_twice(bucket, &key(cluster, author, page), document::encode(&stored)).await?;
             self.unwritten.remove(&page);
         }
         Ok(self.pages.len())
@@ -120,11 +131,10 @@ pub(super) async fn read(bucket: &Bucket, marker: &Marker, damage: &mut Vec<Stri
     let mut newest = Page::new();
     for (id, author) in &marker.authors {
         for page in 0..author.pages {
-            let page = document::get::<(History, Page)>(bucket, &key(marker.cluster, *id, page)).await;
+            let page = read_page(bucket, &key(marker.cluster, *id, page), damage).await?;
             // A copy of a cluster inherits authors that continue to write for the original.
-            let page = unless_lost(page, |error| damage.push(error))?;
-            let Some((_, page)) = page.filter(|(history, _)| !history.contradicts(&marker.history)) else { continue };
-            for (queue, head) in page {
+            let Some(page) = page.filter(|page| !page.history.contradicts(&marker.history)) else { continue };
+            for (queue, head) in page.heads {
                 if newest.get(&queue).is_none_or(|other| other.epoch < head.epoch) {
                     newest.insert(queue, head);
                 }
@@ -132,4 +142,21 @@ pub(super) async fn read(bucket: &Bucket, marker: &Marker, damage: &mut Vec<Stri
         }
     }
     Ok(newest)
+}
+
+/// Reads the newer of a page's intact copies: a write that has timed out may still replace a later one.
+async fn read_page(
+    bucket: &Bucket,
+    key: &str,
+    damage: &mut Vec<String>,
+) -> Result<Option<StoredPage<Page>>, BucketError> {
+    let (mut intact, mut errors) = (Vec::<StoredPage<Page>>::new(), Vec::new());
+    for key in document::copies(key) {
+        let page = document::get::<StoredPage<Page>>(bucket, &key).await;
+        intact.extend(unless_lost(page, |error| errors.push(error))?);
+    }
+    if intact.is_empty() {
+        damage.extend(errors);
+    }
+    Ok(intact.into_iter().max_by_key(|page| page.version))
 }

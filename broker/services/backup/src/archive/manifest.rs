@@ -6,6 +6,7 @@ use warren_bucket::keys::cluster_directory;
 use warren_catalog::State;
 use warren_replication::types::QueueId;
 
+use super::declarations::Missed;
 use crate::save::{Scope, definitions, selected};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -14,6 +15,7 @@ pub(super) struct Manifest {
     pub(super) cluster: String,
     pub(super) definitions: Value,
     pub(super) queues: Vec<ListedQueue>,
+    pub(super) missed: Option<Missed>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,7 +36,7 @@ pub(super) enum Kind {
 }
 
 impl Manifest {
-    pub(super) fn of(catalog: &State, cluster: String, rabbitmq_version: &str) -> Self {
+    pub(super) fn of(catalog: &State, cluster: String, rabbitmq_version: &str, missed: Option<Missed>) -> Self {
         let everything = Scope::default();
         let queues = selected(catalog, &everything).map(|(id, queue)| ListedQueue {
             id,
@@ -47,7 +49,12 @@ impl Manifest {
             },
             is_archived: catalog.archiving(id).is_some(),
         });
-        Self { definitions: definitions(catalog, &cluster, rabbitmq_version), cluster, queues: queues.collect() }
+        Self {
+            definitions: definitions(catalog, &cluster, rabbitmq_version),
+            cluster,
+            queues: queues.collect(),
+            missed,
+        }
     }
 }
 

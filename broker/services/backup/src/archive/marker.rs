@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
-use warren_replication::types::Process;
+use warren_replication::types::{Process, QueueId};
 
 use super::document;
 use super::manifest::ManifestRef;
@@ -31,6 +31,8 @@ pub(super) struct Marker {
     pub(super) point: Option<u64>,
     /// Ascending by time.
     pub(super) manifests: Vec<ManifestRef>,
+    /// The manifests account for all queues with lower IDs.
+    pub(super) next_queue: QueueId,
     /// The processes that have published heads, by their random IDs.
     pub(super) authors: BTreeMap<u64, Author>,
 }

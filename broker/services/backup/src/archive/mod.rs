@@ -9,9 +9,11 @@
 //!
 //! A restore follows references from a marker down to the entries, and never infers from a listing where an archive
 //! ends. It therefore notices every lost object, and ignores those of deposed leaders and of copies of the cluster.
+//! Many queues depend on each of these documents, so heads and manifests are stored twice, and a marker has a spare.
 
 mod contents;
 mod controller;
+mod declarations;
 mod document;
 mod heads;
 mod manifest;
@@ -19,6 +21,7 @@ mod marker;
 mod plan;
 mod points;
 mod replay;
+mod saved_window;
 
 use chrono::{DateTime, SecondsFormat};
 use warren_bucket::BucketError;

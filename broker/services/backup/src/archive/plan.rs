@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
-use warren_http_client::model::{ArchivePlan, ArchiveView, ArchivedQueue};
+use warren_http_client::model::{ArchivePlan, ArchiveView, ArchivedQueue, ShortLivedQueues};
 use warren_membership::clock;
 use warren_replication::record;
 use warren_replication::types::QueueId;
 
 use super::contents::QueueRequest;
+use super::declarations::Missed;
 use super::heads::{self, Head};
 use super::manifest::{ListedQueue, Manifest};
 use super::marker::{self, Marker};
@@ -39,16 +40,22 @@ impl Backups {
         let time = check_time(&marker, time).map_err(ArchiveError::NotRestorable)?;
         let (earlier, later) = marker.manifests.split_at(marker.manifests.partition_point(|it| it.time <= time));
         let current = earlier.last().ok_or_else(|| BucketError::Damaged(marker.key()))?;
-        let mut manifest: Manifest = document::get(bucket, &current.key(marker.cluster)).await?;
+        let mut manifest: Manifest = document::get_either(bucket, &current.key(marker.cluster)).await?;
         let mut heads = heads::read(bucket, &marker, &mut damage).await?;
-        if let Some(next) = later.first().filter(|next| next.changed_after < time) {
-            let next = document::get(bucket, &next.key(marker.cluster)).await?;
-            add_declared(bucket, &mut manifest, next, &mut heads, time).await?;
+        let mut short_lived = ShortLivedQueues::default();
+        // A manifest is dated after its export, so a queue that was declared during the export is in the one after it.
+        for next in &later[..later.iter().take_while(|next| next.changed_after < time).count()] {
+            let mut next: Manifest = document::get_either(bucket, &next.key(marker.cluster)).await?;
+            if let Some(Missed { queues, .. }) = next.missed.take() {
+                short_lived.named.extend(queues.named);
+                short_lived.has_unnamed |= queues.has_unnamed;
+            }
+            add_declared(bucket, &mut manifest, next, &mut heads, time, &mut damage).await?;
         }
         // The restorable point vouches only for the queues that were still archived when it passed the time.
         let mut vouched: Option<BTreeSet<QueueId>> = None;
         if let Some(last) = later.iter().rfind(|later| later.point < time) {
-            let last: Manifest = document::get(bucket, &last.key(marker.cluster)).await?;
+            let last: Manifest = document::get_either(bucket, &last.key(marker.cluster)).await?;
             vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
         }
         let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
@@ -59,7 +66,15 @@ impl Backups {
             ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
         });
         let (cluster, definitions) = (manifest.cluster, manifest.definitions);
-        Ok(ArchivePlan { cluster, number: marker.cluster, time, definitions, queues: queues.collect(), damage })
+        Ok(ArchivePlan {
+            cluster,
+            number: marker.cluster,
+            time,
+            definitions,
+            queues: queues.collect(),
+            short_lived,
+            damage,
+        })
     }
 }
 
@@ -121,6 +136,7 @@ async fn add_declared(
     next: Manifest,
     heads: &mut BTreeMap<QueueId, Head>,
     time: u64,
+    damage: &mut Vec<String>,
 ) -> Result<(), BucketError> {
     let name = |queue: &ListedQueue| (queue.vhost.clone(), queue.name.clone());
     let known: BTreeSet<QueueId> = manifest.queues.iter().map(|queue| queue.id).collect();
@@ -134,7 +150,8 @@ async fn add_declared(
         // The point has passed the time, so a queue without a head was declared later.
         let run = heads.entry(queue.id).or_default().runs.first().copied();
         if let Some(run) = run.filter(|_| deleted.contains(&name(queue))) {
-            let entries = bucket.read_entries(queue.id, run, run.first, 1).await?;
+            let entries = bucket.read_entries(queue.id, run, run.first, 1).await;
+            let entries = unless_lost(entries, |error| damage.push(error))?.unwrap_or_default();
             if entries.first().is_some_and(|entry| record::time(entry).is_ok_and(|first| first <= time)) {
                 replaced.insert(name(queue));
             }

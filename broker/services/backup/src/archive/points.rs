@@ -1,6 +1,7 @@
 //! Each node's part in the restorable point. Nodes gossip their progress, and the controller gossips its conclusions.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,9 @@ use warren_replication::types::{Process, QueueId};
 use warren_service::Cluster;
 
 use super::controller::{Controller, leaders};
+use super::declarations::Declarations;
 use super::heads::{Heads, REWRITE_PERIOD};
+use super::saved_window::{SavedWindow, Window};
 use super::{document, rfc3339};
 use crate::save::millis;
 
@@ -43,8 +46,7 @@ pub(super) struct Coverage {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Verdict {
     pub(super) term: u64,
-    /// The earliest restorable time, and the restorable point.
-    pub(super) window: Option<(u64, u64)>,
+    pub(super) window: Option<Window>,
     pub(super) may_delete_until: u64,
     pub(super) error: Option<String>,
     pub(super) conflict: Option<String>,
@@ -73,6 +75,8 @@ pub struct RestorePoints {
     pub(super) cluster: Arc<dyn Cluster>,
     pub(super) membership: Membership,
     pub(super) archiver: Archiver,
+    /// Locked after the catalog.
+    pub(super) declarations: Arc<Mutex<Declarations>>,
     known: Arc<Mutex<Known>>,
 }
 
@@ -80,7 +84,7 @@ impl RestorePoints {
     /// Creates the service; see [`Self::run`].
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, membership: Membership, archiver: Archiver) -> Self {
-        Self { cluster, membership, archiver, known: Arc::default() }
+        Self { cluster, membership, archiver, declarations: Arc::default(), known: Arc::default() }
     }
 
     /// The state of archiving in the cluster, as last gossiped. It involves no request.
@@ -101,12 +105,29 @@ impl RestorePoints {
         }
     }
 
-    /// Runs until it is dropped. Returns immediately if the node has no bucket.
-    pub async fn run(&self, shards: &Shards) {
+    /// Runs until it is dropped. Returns immediately if the node has no bucket. `data` is its data directory.
+    pub async fn run(&self, shards: &Shards, data: &Path) {
         let Some(bucket) = self.archiver.bucket() else { return };
         // A node with a lease has joined its cluster.
         self.cluster.catch_up().await;
-        tokio::join!(self.publish_heads(bucket, shards), self.control(bucket), self.follow());
+        let saved = SavedWindow::new(data, bucket.url(), self.cluster.cluster_number());
+        let window = saved.load().await;
+        self.known.lock().verdict.window = window;
+        tokio::join!(
+            self.publish_heads(bucket, shards),
+            self.control(bucket),
+            self.follow(&saved),
+            self.observe_declarations()
+        );
+    }
+
+    async fn observe_declarations(&self) {
+        let mut applied = self.membership.applied();
+        applied.mark_changed();
+        while applied.changed().await.is_ok() {
+            let catalog = self.cluster.catalog();
+            self.declarations.lock().observe(&catalog);
+        }
     }
 
     fn step(&self) -> Duration {
@@ -166,7 +187,7 @@ impl RestorePoints {
     }
 
     /// Exchanges reports. It never waits for the bucket, so the view stays current during an outage.
-    async fn follow(&self) {
+    async fn follow(&self, saved: &SavedWindow) {
         loop {
             self.report(|_| {}).await;
             let (reports, live) = (self.reports().await, self.cluster.live());
@@ -174,15 +195,21 @@ impl RestorePoints {
             let mut nodes: Vec<_> = alive.map(|(_, report)| report.row.clone()).collect();
             nodes.sort_by(|a, b| a.name.cmp(&b.name));
             let newest = reports.into_values().filter_map(|report| report.verdict).max_by_key(|verdict| verdict.term);
-            let until = {
+            let (before, window, until) = {
                 let mut known = self.known.lock();
+                let before = known.verdict.window;
                 if let Some(verdict) = newest.filter(|verdict| verdict.term >= known.verdict.term) {
-                    known.verdict = Verdict { window: verdict.window.or(known.verdict.window), ..verdict };
+                    // A new controller knows no window until a round succeeds. If it finds none then, there is none.
+                    let window = verdict.window.or_else(|| before.filter(|_| verdict.error.is_some()));
+                    known.verdict = Verdict { window, ..verdict };
                 }
                 known.nodes = nodes;
-                known.verdict.may_delete_until
+                (before, known.verdict.window, known.verdict.may_delete_until)
             };
             self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())));
+            if window != before {
+                saved.save(window).await;
+            }
             clock::tick(self.step()).await;
         }
     }

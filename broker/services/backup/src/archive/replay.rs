@@ -2,6 +2,7 @@
 //!
 //! A consumer that moves a message publishes it before it acknowledges it, but two clocks stamp these entries. Settles
 //! and consumer offsets therefore apply only up to [`CLOCK_MARGIN`] before the time, so that at least one queue has it.
+//! This includes the offsets of Kafka's transactions (§7.6).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -73,6 +74,8 @@ pub(super) struct Past {
     pub(super) needed: Index,
     /// Set if later changes up to the requested time may be missing.
     pub(super) ends_at: Option<u64>,
+    /// Whether consumer offsets from within the margin were left out.
+    pub(super) has_earlier_positions: bool,
     pub(super) damage: Option<String>,
 }
 
@@ -92,7 +95,9 @@ pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head)
         }
         // Copied messages keep their original times, so an entry may be later than it says.
         if entry.time.max(past.replay.state().time()) > time.saturating_sub(CLOCK_MARGIN) {
-            entry.records.retain(|it| !matches!(it, Record::Settle { .. } | Record::Note(Note::Position { .. })));
+            let is_position = |record: &Record| matches!(record, Record::Note(Note::Position { .. }));
+            past.has_earlier_positions |= entry.records.iter().any(is_position);
+            entry.records.retain(|record| !is_position(record) && !matches!(record, Record::Settle { .. }));
         }
         past.replay.apply(&entry);
     }
