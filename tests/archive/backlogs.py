@@ -13,6 +13,8 @@ ALL = list(range(COUNT))
 # A backlog consists of about ten objects, of which one or two stay local.
 OBJECT_SIZE, LOCAL_BYTES = "100KB", 150_000
 STREAM = {"x-queue-type": "stream"}
+# The seconds between polls that are expensive for the nodes or the S3 server.
+POLL_INTERVAL = 0.2
 
 
 def body(number: int, size: int = SIZE) -> bytes:
@@ -51,11 +53,10 @@ def await_offloaded(node: Node, queue: str, min_bytes: float = 0.7 * COUNT * SIZ
     def look() -> bool:
         archive = node.running_queue(queue).get("archive")
         if not archive or archive["unarchived_bytes"] or archive["offloaded_bytes"] < min_bytes:
-            time.sleep(0.2)
             raise NotYet(archive)
         return True
 
-    eventually(f"offloaded: {queue}", look, timeout)
+    eventually(f"offloaded: {queue}", look, timeout, POLL_INTERVAL)
 
 
 def offload(node: Node, *queues: str, streams: tuple[str, ...] = ()) -> None:
@@ -91,18 +92,16 @@ def await_restorable(node: Node, seconds_from_now: float = 0) -> None:
     def look() -> bool:
         status = node.get("/api/archive")
         if not status["restorable_at"] or datetime.datetime.fromisoformat(status["restorable_at"]).timestamp() < goal:
-            time.sleep(0.2)
             raise NotYet(status)
         return True
 
-    eventually("restorable", look)
+    eventually("restorable", look, interval=POLL_INTERVAL)
 
 
 def await_redundant(node: Node, timeout: float = TIMEOUT) -> None:
     """Waits until a restarted node reports that three nodes hold the catalog and every queue."""
 
     def look() -> bool:
-        time.sleep(0.2)
         behind = [it for it in node.get("/api/nodes")["nodes"] if not it["alive"] or it["raft"] not in ("leader", "follower")]
         behind += [it for it in node.get("/api/queues") if it["state"] != "running" or len(it["in_sync"]) < 3]
         if behind:
@@ -110,7 +109,7 @@ def await_redundant(node: Node, timeout: float = TIMEOUT) -> None:
         return True
 
     node.listener("amqp")
-    eventually("redundant", look, timeout)
+    eventually("redundant", look, timeout, POLL_INTERVAL)
 
 
 def errors(node: Node) -> list[str]:

@@ -41,7 +41,8 @@ class WithBucket(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.s3 = cls.enterClassContext(S3())
-        cls.node = cls.enterClassContext(Cluster(*cls.s3.settings(object_size="64KiB"), nodes=1)).nodes[0]
+        settings = [*cls.s3.settings(object_size="64KiB"), "topology.semantics=rabbitmq-4.3"]
+        cls.node = cls.enterClassContext(Cluster(*settings, nodes=1)).nodes[0]
         cls.node.apply(POLICY_FILE)
 
     def fill(self, queue: str, arguments: dict | None = None) -> None:
@@ -63,6 +64,10 @@ class WithBucket(unittest.TestCase):
         self.assertIn("because of x-max-priority", node.warren("policy", "explain", "kept.ranked"))
         self.assertIn("about 65536 bytes", node.warren("policy", "explain", "kept.plain"))
         self.assertEqual(node.get("/api/definitions")["policies"][0]["definition"], {"archive": True, "local-bytes": 65536})
+
+    def test_a_quorum_queue_of_rabbitmq_4_3_is_explained_as_local(self):
+        self.node.declare("kept.quorum", {"x-queue-type": "quorum"})
+        self.assertIn("because of the priorities of quorum queues in RabbitMQ 4.3", self.node.warren("policy", "explain", "kept.quorum"))
 
     def test_the_metrics_of_the_alerts_and_the_dashboard_exist(self):
         self.fill("kept.measured")
@@ -86,6 +91,7 @@ class WithBucket(unittest.TestCase):
             status = node.attempt("status", "--strict")
             self.assertEqual(status.returncode, 1)
             self.assertNotIn(SECRET_KEY, status.stdout + node.log())
+            self.assertNotIn("object_store::", node.log())
             stalled_at = node.report("status")["archive"]["restorable_at"]
         eventually("advancing", lambda: node.report("status")["archive"]["restorable_at"] > stalled_at)
         eventually("recovered", lambda: not has_alarm(node) and metrics(node)["unarchived_bytes"] == 0)

@@ -229,17 +229,19 @@ class Lifecycle(unittest.TestCase):
         self.assertEqual(directories["deleted"], their_directory)
 
         def stored_bytes(name: str) -> int:
-            time.sleep(0.3)
             return sum(size for key, size in s3.objects(directories[name]).items() if key.startswith("expiry/") and key not in theirs)
+
+        def await_fewer_bytes(name: str, limit: int) -> None:
+            eventually(f"expired: {name}", lambda: stored_bytes(name) < limit, interval=backlogs.POLL_INTERVAL)
 
         node.put("/api/policies/%2F/policy-off", None, "DELETE")
         publish(node, "policy-off", range(COUNT, 2 * COUNT))
         node.warren("queues", "delete", "deleted", "--yes")
         self.assertEqual(consume(node, "consumed"), ALL)
         self.assertEqual(consume(node, "half", COUNT // 2), ALL[:COUNT // 2])
-        eventually("rid of the deleted queue", lambda: stored_bytes("deleted") == 0)
-        eventually("rid of the consumed messages", lambda: stored_bytes("consumed") < SIZE)
-        eventually("rid of the consumed half", lambda: stored_bytes("half") < COUNT * SIZE)
+        await_fewer_bytes("deleted", 1)
+        await_fewer_bytes("consumed", SIZE)
+        await_fewer_bytes("half", COUNT * SIZE)
         self.assertLess(stored_bytes("policy-off"), 1.5 * COUNT * SIZE)
 
         backlogs.empty_caches(cluster)
@@ -247,6 +249,6 @@ class Lifecycle(unittest.TestCase):
         self.assertEqual(consume(node, "live"), ALL)
         self.assertEqual(consume(node, "events", start="first"), ALL)
         self.assertEqual(consume(node, "policy-off", 2 * COUNT), list(range(2 * COUNT)))
-        eventually("rid of the queue without a policy", lambda: stored_bytes("policy-off") < SIZE)
+        await_fewer_bytes("policy-off", SIZE)
         self.assertLessEqual(theirs.items(), s3.objects("expiry/").items())
         self.assertEqual(backlogs.incidents(node), [])

@@ -316,8 +316,8 @@ class NotYet(Exception):
     """Raised by a condition of `eventually` to report what is still missing."""
 
 
-def eventually(what: str, look, timeout: float = TIMEOUT):
-    """Polls `look` until it returns a true value, and returns that value."""
+def eventually(what: str, look, timeout: float = TIMEOUT, interval: float = 0.05):
+    """Polls `look` every `interval` seconds until it returns a true value, and returns that value."""
     deadline = time.monotonic() + timeout
     while True:
         try:
@@ -328,7 +328,7 @@ def eventually(what: str, look, timeout: float = TIMEOUT):
             return found
         if time.monotonic() > deadline:
             raise TimeoutError(f"not {what} after {timeout} s ({instead})")
-        time.sleep(0.05)
+        time.sleep(interval)
 
 
 def await_count(what: str, count, goal: int) -> None:
