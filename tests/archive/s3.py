@@ -115,6 +115,13 @@ class S3:
             raise NotYet(error) from error
         return True
 
+    def recreate_bucket(self) -> None:
+        """Deletes all objects. SeaweedFS frees their space immediately only if the bucket is deleted too."""
+        for key in self.objects():
+            self.delete(key)
+        self.client.delete_bucket(Bucket=BUCKET)
+        eventually("serving S3", self.create_bucket)
+
     def write_credentials(self, secret_key: str) -> None:
         """Replaces the nodes' credentials file atomically."""
         new = self.credentials.with_suffix(".new")

@@ -3,6 +3,9 @@
 Three nodes, the clients and the server share this machine. Each result is the median of pairs whose order alternates.
 
     archive.py saturated awaited reads --pairs 5
+    archive.py saturated reads --directory
+
+With `--directory`, no server competes for the cores. The nodes' CPU time then includes the file system's work for the objects.
 """
 
 import argparse
@@ -10,8 +13,10 @@ import concurrent.futures
 import contextlib
 import http.client
 import json
+import pathlib
 import statistics
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
@@ -26,6 +31,8 @@ from tests.support.processes import cpu_seconds
 WINDOWS = {"saturated": 1000, "awaited": 1}
 CASES = [*WINDOWS, "reads"]
 LOCAL_BYTES = 16 * MB
+# Each measurement waits this long for its last upload, and the idle nodes' CPU time counts meanwhile.
+INTERVAL = "1s"
 
 
 class Sample(NamedTuple):
@@ -38,26 +45,31 @@ class Sample(NamedTuple):
 
 
 class Bed:
-    """A cluster and its S3 server, for one pair of measurements."""
+    """A cluster and its S3 server, if it has one, for one pair of measurements."""
 
-    def __init__(self, cluster: Cluster, s3: S3, options: argparse.Namespace):
+    def __init__(self, cluster: Cluster, s3: S3 | None, options: argparse.Namespace):
         self.cluster, self.node, self.s3, self.options = cluster, cluster.nodes[0], s3, options
         backlogs.set_policy(self.node, "archived", LOCAL_BYTES)
         for queue in ("plain-0", "archived-0"):
             self.node.declare(queue, {"x-queue-leader-locator": "client-local"})
             cluster.leader_of(queue)
-        # A new SeaweedFS stalls writes for a while, and a measurement would then include no upload.
-        eventually("archiving", lambda: len(s3.objects("/nodes/")) == len(cluster.nodes))
+        # Uploads start only when the nodes have found each other's markers in the bucket.
+        eventually("archiving", lambda: self.node.get("/api/archive")["restorable_at"], interval=backlogs.POLL_INTERVAL)
 
     def cpu_meter(self) -> Callable[[int], list[float]]:
         """Returns a function that divides the CPU time of the nodes and the server since now by a number of bytes."""
-        groups = [[node.pid for node in self.cluster.nodes], [self.s3.process.pid]]
+        groups = [[node.pid for node in self.cluster.nodes], [self.s3.process.pid] if self.s3 else []]
         before = [cpu_seconds(pids) for pids in groups]
         return lambda size: [(cpu_seconds(pids) - earlier) / size * 1e9 for pids, earlier in zip(groups, before, strict=True)]
 
     def confirms(self, prefix: str, window: int) -> Sample:
         """One publisher and one consumer. The CPU time includes the uploads that finish after them."""
-        load = ["--predeclared", "--size", self.options.size, "--window", window, "--duration", f"{self.options.seconds}s", "--warm-up", "1s"]
+        # An unmeasured run takes the one-time page faults of the nodes' buffers and segment files.
+        self.load(prefix, window, 1)
+        return self.load(prefix, window, self.options.seconds)
+
+    def load(self, prefix: str, window: int, seconds: int) -> Sample:
+        load = ["--predeclared", "--size", self.options.size, "--window", window, "--duration", f"{seconds}s", "--warm-up", "0s"]
         cpu = self.cpu_meter()
         report = json.loads(subprocess.check_output(bench_command(self.node, prefix, *load)))
         size, unarchived = report["confirmed"] * self.options.size, 0
@@ -103,17 +115,31 @@ class Bed:
         else:
             # The local backlog shows whether the bucket or the delivery limits the rate.
             with self.reads("plain") as local, self.reads("archived") as offloaded:
-                yield {"server": self.raw_reads, "offloaded": offloaded, "local": local}
+                yield ({"server": self.raw_reads} if self.s3 else {}) | {"local": local, "offloaded": offloaded}
 
 
-def run(case: str, options: argparse.Namespace) -> None:
+@contextlib.contextmanager
+def new_bed(s3: S3 | None, options: argparse.Namespace) -> Iterator[Bed]:
+    with contextlib.ExitStack() as stack:
+        if s3:
+            stack.callback(s3.recreate_bucket)
+            settings = s3.settings(endpoint=s3.endpoint, interval=INTERVAL)
+        else:
+            directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="warren-bucket-")))
+            settings = [f"archive.url={directory.as_uri()}", f"archive.interval={INTERVAL}"]
+        cluster = stack.enter_context(Cluster(LONG_LEASE, *settings))
+        yield Bed(cluster, s3, options)
+        # An orderly shutdown would take longer, and the data is deleted anyway.
+        cluster.kill_all()
+
+
+def run(case: str, s3: S3 | None, options: argparse.Namespace) -> None:
     samples: dict[str, list[Sample]] = {}
     for pair in range(options.pairs):
         # A new bucket for each pair bounds the disk space.
-        with S3() as s3, Cluster(LONG_LEASE, *s3.settings(endpoint=s3.endpoint, interval="5s")) as cluster:
-            with Bed(cluster, s3, options).sides(case) as sides:
-                for name in reversed(sides) if pair % 2 else sides:
-                    samples.setdefault(name, []).append(sides[name]())
+        with new_bed(s3, options) as bed, bed.sides(case) as sides:
+            for name in reversed(sides) if pair % 2 else sides:
+                samples.setdefault(name, []).append(sides[name]())
     unit = "confirms/s" if case in WINDOWS else "MB/s"
     print(f"\n{case:<10} {unit:>10} {'ratio (range)':>20} {'nodes CPU-s/GB':>15} {'server CPU-s/GB':>16} {'unarchived MB':>14}")
     baseline = next(iter(samples.values()))
@@ -128,6 +154,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", default=CASES, help=", ".join(CASES))
     parser.add_argument("--pairs", type=int, default=5)
+    parser.add_argument("--directory", action="store_true", help="archive to a temporary directory instead of an S3 server")
     parser.add_argument("--seconds", type=int, default=10, help="of each measurement of confirms")
     parser.add_argument("--size", type=int, default=1024, help="of a confirmed message, in bytes")
     parser.add_argument("--backlog-mb", type=int, default=2000)
@@ -136,8 +163,10 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.cases) - set(CASES):
         parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
-    for case in options.cases:
-        run(case, options)
+    # All pairs share the server, because a new SeaweedFS stalls writes for 15 seconds.
+    with contextlib.nullcontext() if options.directory else S3() as s3:
+        for case in options.cases:
+            run(case, s3, options)
 
 
 if __name__ == "__main__":
