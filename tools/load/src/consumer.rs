@@ -48,9 +48,6 @@ pub struct ConsumerOutcome {
     pub latencies: Latencies,
 }
 
-/// How often a consumer checks whether to stop.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// A running consumer.
 #[derive(Debug)]
 pub struct Consumer {
@@ -112,9 +109,10 @@ impl Consumer {
     }
 
     async fn consume(&mut self, client: &mut dyn Receiver) -> Result<(), LoadError> {
+        let mut ticks = self.shared.ticks();
         while !self.shared.stop_consuming.load(Ordering::Relaxed) {
             self.take_deliveries(client)?;
-            socket::turn(client.connection(), tokio::time::sleep(POLL_INTERVAL)).await?;
+            socket::turn(client.connection(), async { _ = ticks.tick().await }).await?;
             client.connection().keep_alive()?;
         }
         self.take_deliveries(client)

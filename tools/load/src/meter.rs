@@ -6,8 +6,12 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use tokio::time::{Interval, MissedTickBehavior};
 
 use super::Groups;
+
+/// How often an idle client checks its heartbeats, and whether to stop.
+const TICK: Duration = Duration::from_millis(100);
 
 /// Latencies in nanoseconds, precise to three digits.
 #[derive(Clone, Debug)]
@@ -143,6 +147,13 @@ impl Shared {
     #[must_use]
     pub fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    /// The timer of a client. All clients tick together, so that the process wakes once for all of them.
+    pub(crate) fn ticks(&self) -> Interval {
+        let mut ticks = tokio::time::interval_at(self.began.into(), TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        ticks
     }
 
     /// The counters at this moment.

@@ -66,7 +66,7 @@ pub struct PublisherOutcome {
 
 /// Publishing pauses while more than this many bytes are unsent.
 const MAX_UNSENT: usize = 256 * 1024;
-/// How often a publisher checks whether to stop.
+/// How often a publisher checks whether it has finished, after its last message.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug)]
@@ -160,6 +160,7 @@ impl LoadPublisher {
 
     async fn publish_all(&mut self, client: &mut dyn Sender, pace: Option<&Pace>) -> Result<(), LoadError> {
         let mut over_since = None;
+        let mut ticks = self.shared.ticks();
         loop {
             let over = self.fill(client, pace)?;
             let left = if self.plan.window > 0 { self.unanswered } else { client.unsent() };
@@ -177,6 +178,7 @@ impl LoadPublisher {
                     socket::turn(client.connection(), tokio::task::yield_now()).await?
                 }
                 Some(pace) if !over => socket::turn(client.connection(), pace.next()).await?,
+                None if !over => socket::turn(client.connection(), async { _ = ticks.tick().await }).await?,
                 _ => socket::turn(client.connection(), tokio::time::sleep(POLL_INTERVAL)).await?,
             }
             self.take_confirms(client)?;
