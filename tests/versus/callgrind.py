@@ -1,11 +1,10 @@
 """Controls a process that runs under callgrind, and reads its profiles."""
 
 import collections
-import contextlib
 import pathlib
+import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from typing import NamedTuple
 
 INSTRUCTIONS, ALLOCATIONS = "Instructions", "Allocations"
@@ -17,6 +16,8 @@ ALLOCATORS = {prefix + name for prefix in ("_rjem_", "")
               for name in ("malloc", "calloc", "realloc", "mallocx", "rallocx", "posix_memalign", "aligned_alloc", "memalign")}
 # Fixed sizes make the misses independent of the processor.
 CACHES = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=8388608,16,64"]
+# Callgrind counts `rep movsb` and `rep stosb` once per byte, so the C library must copy with vector instructions instead.
+ENVIRONMENT = {"GLIBC_TUNABLES": "glibc.cpu.x86_rep_movsb_threshold=0x7fffffff:glibc.cpu.x86_rep_stosb_threshold=0x7fffffff"}
 
 
 class Profile(NamedTuple):
@@ -39,15 +40,6 @@ def control(pid: int, *command: str) -> None:
     subprocess.run(["vgdb", f"--pid={pid}", "--max-invoke-ms=0", *command], check=True, capture_output=True, timeout=120)
 
 
-@contextlib.contextmanager
-def instrumented(pid: int) -> Iterator[None]:
-    control(pid, "instrumentation", "on")
-    try:
-        yield
-    finally:
-        control(pid, "instrumentation", "off")
-
-
 def total(profiles: list[Profile]) -> Profile:
     result = Profile(collections.defaultdict(float), collections.defaultdict(float))
     for profile in profiles:
@@ -57,10 +49,17 @@ def total(profiles: list[Profile]) -> Profile:
     return result
 
 
-def dump(pid: int, directory: pathlib.Path) -> list[Profile]:
-    """The profile of each thread since the command `zero`."""
+def dump(pid: int, directory: pathlib.Path, keep_as: pathlib.Path | None) -> list[Profile]:
+    """The profile of each thread since the command `zero`. The raw dumps are copied to `keep_as`.THREAD, and replace earlier ones."""
     control(pid, "dump")
-    return [take(file) for file in directory.glob("callgrind.*")]
+    files = list(directory.glob("callgrind.*"))
+    if keep_as:
+        keep_as.parent.mkdir(parents=True, exist_ok=True)
+        for earlier in keep_as.parent.glob(f"{keep_as.name}.[0-9]*"):
+            earlier.unlink()
+        for file in files:
+            shutil.copy(file, f"{keep_as}.{file.name.rpartition('-')[2]}")
+    return [take(file) for file in files]
 
 
 def take(file: pathlib.Path) -> Profile:

@@ -7,8 +7,11 @@ It measures $WARREN, which needs its symbols. docs/reference/PERFORMANCE.md desc
 
 import argparse
 import contextlib
+import functools
 import itertools
+import pathlib
 import statistics
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
@@ -16,9 +19,10 @@ from typing import NamedTuple
 import pika
 from pika.adapters.select_connection import IOLoop
 from pika.channel import Channel
-from tests.support.cluster import PERSISTENT, TIMEOUT, WARREN, Cluster, Node, eventually, in_sync
+from tests.support.cluster import PERSISTENT, TIMEOUT, WARREN, Cluster, Node, eventually
 from tests.versus import callgrind
 from tests.versus.callgrind import INSTRUCTIONS, Profile
+from tests.versus.placement import Placement
 from tests.versus.table import LOADS, option
 
 ROLES = ("entry", "leader", "mirror")
@@ -27,16 +31,16 @@ SETTINGS = ("node.threads=1", "scrub.enabled=false", "cluster.lease=60s", "clust
             "cluster.outage-grace=5m", "replication.mirror-timeout=1m", "replication.disk-stall-timeout=2m", "replication.confirm-timeout=5m")
 IDLE = "Idle instructions, subtracted"
 IDLE_SECONDS = 2
-ATTEMPTS = 3
+# Queues are serialized after this time without input.
+SETTLE_SECONDS = 2.2
+ATTEMPTS = 5
 WARM_UP_MESSAGES = 180
-BODY = bytes(1024)
+BODY_SIZE = 1024
+# Only the membership thread runs this code.
+GOSSIP = "chitchat::serialize::"
 
 # The profile of each round, by load and role.
 Results = dict[tuple[str, str], list[Profile]]
-
-
-class Disturbed(Exception):
-    """The cluster has treated the slow node as failed."""
 
 
 class Clients:
@@ -48,6 +52,8 @@ class Clients:
         self.publishers: list[Callable[[], None]] = []
         self.connections: list[pika.SelectConnection] = []
         self.unsent = self.outstanding = 0
+        self.numbers = itertools.count()
+        self.undelivered: set[bytes] = set()
         self.failure: str | None = None
         for name, start in (("--publishers", self.start_publisher), ("--consumers", self.start_consumer)):
             for number in range(option(options, name, 1)):
@@ -65,7 +71,9 @@ class Clients:
         def publish() -> None:
             nonlocal sent
             while self.unsent and sent - confirmed < self.window:
-                channel.basic_publish("", queue, BODY, PERSISTENT)
+                body = next(self.numbers).to_bytes(BODY_SIZE)
+                self.undelivered.add(body)
+                channel.basic_publish("", queue, body, PERSISTENT)
                 sent += 1
                 self.unsent -= 1
 
@@ -82,11 +90,12 @@ class Clients:
         channel.confirm_delivery(on_confirm, lambda _: self.complete())
 
     def start_consumer(self, channel: Channel, queue: str) -> None:
-        def on_delivery(channel: Channel, delivery: pika.spec.Basic.Deliver, *_: object) -> None:
-            if delivery.redelivered:
-                self.fail("a message was redelivered")
+        def on_delivery(channel: Channel, delivery: pika.spec.Basic.Deliver, _: object, body: bytes) -> None:
             channel.basic_ack(delivery.delivery_tag)
-            self.complete()
+            # A failover may repeat a delivery.
+            if body in self.undelivered:
+                self.undelivered.remove(body)
+                self.complete()
 
         channel.basic_qos(prefetch_count=self.prefetch)
         channel.basic_consume(queue, on_delivery, callback=lambda _: self.complete())
@@ -110,7 +119,7 @@ class Clients:
             self.loop.start()
             self.loop.remove_timeout(timer)
             if self.failure:
-                raise Disturbed(self.failure)
+                raise RuntimeError(self.failure)
             if self.outstanding == before:
                 raise TimeoutError(f"{before} of {events} replies, confirms and deliveries are missing")
 
@@ -137,18 +146,29 @@ class Sample(NamedTuple):
     seconds: float
 
 
-def sample(node: Node, work: Callable[[], None]) -> Sample:
-    """Omits the membership thread, which handles no messages and has most of the idle cost."""
-    callgrind.control(node.pid, "zero")
-    started = time.monotonic()
-    work()
+def sample(node: Node, placement: Placement, warm_up: Callable[[], None], work: Callable[[], None], keep_as: pathlib.Path | None) -> Sample:
+    """Repeats `work` until no failover disturbs it. Omits the membership thread, which handles no messages."""
+    for _ in range(ATTEMPTS):
+        placement.restore()
+        warm_up()
+        if not placement.is_intact():
+            continue
+        callgrind.control(node.pid, "zero")
+        started = time.monotonic()
+        work()
+        # The check precedes the dump, whose stall may cause a failover but cannot change the counts.
+        if placement.is_intact():
+            break
+        print("repeating a round, because the node under callgrind was treated as failed", flush=True)
+    else:
+        raise RuntimeError("the machine is too busy for a node under callgrind")
     seconds = time.monotonic() - started
-    threads = callgrind.dump(node.pid, node.directory)
-    gossip = [sum(count for name, count in it.functions.items() if "chitchat::" in name) for it in threads]
-    if not any(gossip):
+    threads = callgrind.dump(node.pid, node.directory, keep_as)
+    # Membership moves to another thread whenever it blocks.
+    others = [it for it in threads if not any(count and GOSSIP in name for name, count in it.functions.items())]
+    if len(others) == len(threads):
         raise RuntimeError("no thread runs the gossip: the binary may lack its symbols")
-    del threads[gossip.index(max(gossip))]
-    return Sample(callgrind.total(threads), seconds)
+    return Sample(callgrind.total(others), seconds)
 
 
 def per_message(busy: Sample, idle: Sample, messages: int) -> Profile:
@@ -159,65 +179,64 @@ def per_message(busy: Sample, idle: Sample, messages: int) -> Profile:
     return Profile(figures | {IDLE: scale * idle.profile.figures[INSTRUCTIONS] / messages}, functions)
 
 
+def supported_settings(program: str) -> list[str]:
+    """Omits the settings that an earlier release lacks."""
+    shown = {it: subprocess.run([program, "config", "show", "--set", it], check=False, capture_output=True, text=True) for it in SETTINGS}
+    return [setting for setting, result in shown.items() if "unknown key" not in result.stderr]
+
+
 @contextlib.contextmanager
-def led_by(leader: Node, queues: list[str]) -> Iterator[None]:
-    """Declares queues for the duration of a block, after which the node must still lead them with all replicas in sync."""
-    with leader.channel(heartbeat=0) as channel:
-        for queue in queues:
-            channel.queue_declare(queue, durable=True, arguments={"x-queue-leader-locator": "client-local"})
-        eventually("in sync", in_sync(leader, queues[-1], len(ROLES)))
-        try:
-            yield
-            placements = {(it["leader"], len(it["in_sync"])) for it in leader.get("/api/queues")}
-        finally:
+def profiled_cluster(program: str, queues: list[str], simulates_caches: bool) -> Iterator[Cluster]:
+    """A cluster whose last node runs under callgrind. With three slow nodes, the catalog would keep losing its leader."""
+    with Cluster(*supported_settings(program), program=program) as cluster:
+        first, _, node = cluster.nodes
+        with first.channel() as channel:
             for queue in queues:
-                channel.queue_delete(queue)
-    if placements != {(leader.name, len(ROLES))}:
-        raise Disturbed(f"the leaders and numbers of in-sync replicas are {placements}")
-
-
-def measure_role(cluster: Cluster, load: str, role: str, messages: int, rounds: int) -> list[Profile]:
-    *nodes, measured = cluster.nodes
-    nodes.insert(ROLES.index(role), measured)
-    (entry, leader, _), options = nodes, LOADS[load].options.split()
-    queues = [f"{load}-{number}" for number in range(option(options, "--queues", 1))]
-    eventually("healthy", lambda: is_healthy(cluster), 5 * TIMEOUT)
-    with led_by(leader, queues), contextlib.closing(Clients(entry, queues, options)) as clients, callgrind.instrumented(measured.pid):
-        # Callgrind translates all code again. Doing that in steps keeps the node responsive.
-        time.sleep(IDLE_SECONDS)
-        idle = sample(measured, lambda: time.sleep(IDLE_SECONDS))
-        clients.run(1)
-        clients.run(WARM_UP_MESSAGES)
-        busy = [sample(measured, lambda: clients.run(messages)) for _ in range(rounds)]
-    return [per_message(it, idle, messages) for it in busy]
-
-
-def is_healthy(cluster: Cluster) -> bool:
-    if any(process.poll() is not None for process in cluster.processes):
-        raise RuntimeError("the node exited under callgrind")
-    return not any(node.get("/health")["alarms"] for node in cluster.nodes)
-
-
-def measure(program: str, options: argparse.Namespace) -> Results:
-    """One node takes each role in turn. With three slow nodes, the catalog would keep losing its leader."""
-    results: Results = {}
-    with Cluster(*SETTINGS, program=program) as cluster, contextlib.ExitStack() as stack:
-        node = cluster.nodes[-1]
+                channel.queue_declare(queue, durable=True, arguments={"x-queue-leader-locator": "client-local"})
         node.stop()
-        node.prefix = callgrind.prefix(node.directory, options.cache_misses)
-        cluster.run(node)
-        # `warren cluster down` does not stop a node under Valgrind.
-        stack.callback(cluster.processes[0].kill)
-        for load, role in itertools.product(options.only, ROLES):
-            for _ in range(ATTEMPTS):
-                try:
-                    results[load, role] = measure_role(cluster, load, role, options.messages, options.rounds)
-                    break
-                except Disturbed as error:
-                    print(f"discarding {load}, {role}: {error}", flush=True)
-            else:
-                raise RuntimeError("the machine is too busy for a node under callgrind")
+        node.prefix = callgrind.prefix(node.directory, simulates_caches)
+        cluster.run(node, **callgrind.ENVIRONMENT)
+
+        def is_ready() -> bool:
+            if cluster.processes[0].poll() is not None:
+                raise RuntimeError("the node exited under callgrind")
+            return not node.get("/health")["alarms"]
+
+        try:
+            eventually("ready", is_ready, 5 * TIMEOUT)
+            yield cluster
+        finally:
+            # `warren cluster down` does not stop a node under Valgrind.
+            cluster.processes[0].kill()
+
+
+def measure_load(program: str, load: str, options: argparse.Namespace, keep: pathlib.Path | None) -> Results:
+    """One node takes each role in turn."""
+    arguments = LOADS[load].options.split()
+    queues = [f"{load}-{number}" for number in range(option(arguments, "--queues", 1))]
+    busy: dict[str, list[Sample]] = {}
+    with profiled_cluster(program, queues, options.cache_misses) as cluster:
+        first, second, node = cluster.nodes
+        # This order needs only one handover per queue.
+        for role, entry, leader in (("entry", node, first), ("mirror", second, first), ("leader", second, node)):
+            if role not in options.roles:
+                continue
+            placement = Placement(cluster, leader)
+            placement.restore()
+            with contextlib.closing(Clients(entry, queues, arguments)) as clients:
+                # Instrumentation stays on, because each change makes callgrind translate all code again.
+                callgrind.control(node.pid, "instrumentation", "on")
+                warm_up, work = (functools.partial(clients.run, it) for it in (WARM_UP_MESSAGES, options.messages))
+                busy[role] = [sample(node, placement, warm_up, work, keep and keep / f"{load}-{role}") for _ in range(options.rounds)]
+        idle = sample(node, placement, lambda: time.sleep(SETTLE_SECONDS), lambda: time.sleep(IDLE_SECONDS), keep and keep / f"{load}-idle")
+    results = {(load, role): [per_message(it, idle, options.messages) for it in busy[role]] for role in ROLES if role in busy}
+    if len(busy) == len(ROLES):
+        results[load, "sum"] = [callgrind.total(list(roles)) for roles in zip(*results.values(), strict=True)]
     return results
+
+
+def measure(program: str, options: argparse.Namespace, keep: pathlib.Path | None) -> Results:
+    return {key: rounds for load in options.only for key, rounds in measure_load(program, load, options, keep).items()}
 
 
 def print_table(title: str, results: Results, base: Results | None = None) -> None:
@@ -250,6 +269,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--beside", metavar="BINARY", help="also measure this build, and print the ratios to it")
     parser.add_argument("--only", nargs="+", choices=("many", "work"), default=("many", "work"), help="the loads")
+    parser.add_argument("--roles", nargs="+", choices=ROLES, default=ROLES)
+    parser.add_argument("--keep", type=pathlib.Path, metavar="DIR",
+                        help="keep the last round's dumps as DIR/LOAD-ROLE.THREAD, and those of --beside in DIR/beside")
     parser.add_argument("--messages", type=int, default=3000, help="messages per round")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--cache-misses", action="store_true", help="also simulate the caches, which is slower")
@@ -257,9 +279,9 @@ def main() -> None:
     options = parser.parse_args()
     if min(options.messages, options.rounds) < 1:
         parser.error("--messages and --rounds must be positive")
-    if base := options.beside and measure(options.beside, options):
+    if base := options.beside and measure(options.beside, options, options.keep and options.keep / "beside"):
         print_table(options.beside, base)
-    results = measure(WARREN, options)
+    results = measure(WARREN, options, options.keep)
     print_table(WARREN, results, base)
     if options.top:
         print_functions(results, options.top)

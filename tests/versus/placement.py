@@ -1,0 +1,55 @@
+"""Keeps queues on a given leader although one node is slow.
+
+Callgrind stalls a node while it translates code or writes a dump. Gossip declares a node dead after about a second, which no
+setting changes. Its queues then fail over, and do not return automatically.
+"""
+
+import time
+from http import HTTPStatus
+
+from tests.support.cluster import TIMEOUT, Cluster, Node, NotYet, eventually
+
+# The controller logs this for a dead node, even if that node was only a mirror.
+FAILURE = "nodes are down"
+
+
+class Placement:
+    """All queues of a cluster, led by one node with all replicas in sync. Requests go to the first node."""
+
+    def __init__(self, cluster: Cluster, leader: Node):
+        self.nodes, self.leader = cluster.nodes, leader
+        self.restored: tuple[int, int] | None = None
+
+    def restore(self) -> None:
+        eventually(f"led by {self.leader.name}", self.try_restore, 2 * TIMEOUT)
+
+    def is_intact(self) -> bool:
+        """Whether the placement holds, and no failure or election was recorded since `restore`."""
+        queues = self.nodes[0].get("/api/queues")
+        return all(map(self.is_placed, queues)) and self.history(queues) == self.restored
+
+    def try_restore(self) -> bool:
+        queues = self.nodes[0].get("/api/queues")
+        if misplaced := [it for it in queues if not self.is_placed(it)]:
+            for queue in misplaced:
+                if queue["leader"] != self.leader.name and self.leader.name in queue["in_sync"]:
+                    self.hand_over(queue["name"])
+            # Each listing is work for the slow node.
+            time.sleep(0.3)
+            raise NotYet({key: misplaced[0][key] for key in ("name", "state", "leader", "in_sync")})
+        self.restored = self.history(queues)
+        return True
+
+    def hand_over(self, queue: str) -> None:
+        # Release 0.4.0 has only the second action.
+        for action in ("hand_over", "restart"):
+            body = {"action": action, "node": self.leader.name}
+            if self.nodes[0].status("POST", f"/api/queues/%2F/{queue}/actions", body) != HTTPStatus.BAD_REQUEST:
+                return
+        raise RuntimeError("this build cannot hand a queue over")
+
+    def is_placed(self, queue: dict) -> bool:
+        return (queue["state"], queue["leader"], len(queue["in_sync"])) == ("running", self.leader.name, len(self.nodes))
+
+    def history(self, queues: list[dict]) -> tuple[int, int]:
+        return sum(it["epoch"] for it in queues), sum(node.log().count(FAILURE) for node in self.nodes)
