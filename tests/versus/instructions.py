@@ -7,14 +7,11 @@ It measures $WARREN, which needs its symbols. docs/reference/PERFORMANCE.md desc
 
 import argparse
 import contextlib
-import functools
 import itertools
 import pathlib
 import statistics
 import subprocess
-import time
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
 
 import pika
 from pika.adapters.select_connection import IOLoop
@@ -29,10 +26,6 @@ ROLES = ("entry", "leader", "mirror")
 # Callgrind slows a node, which must not count as a failure.
 SETTINGS = ("node.threads=1", "scrub.enabled=false", "cluster.lease=60s", "cluster.latency-tolerance=10s", "amqp.handshake-timeout=2m",
             "cluster.outage-grace=5m", "replication.mirror-timeout=1m", "replication.disk-stall-timeout=2m", "replication.confirm-timeout=5m")
-IDLE = "Idle instructions, subtracted"
-IDLE_SECONDS = 2
-# Queues are serialized after this time without input.
-SETTLE_SECONDS = 2.2
 ATTEMPTS = 5
 WARM_UP_MESSAGES = 180
 BODY_SIZE = 1024
@@ -139,44 +132,27 @@ class Clients:
         self.loop.close()
 
 
-class Sample(NamedTuple):
-    """A node's counts during a period."""
-
-    profile: Profile
-    seconds: float
-
-
-def sample(node: Node, placement: Placement, warm_up: Callable[[], None], work: Callable[[], None], keep_as: pathlib.Path | None) -> Sample:
-    """Repeats `work` until no failover disturbs it. Omits the membership thread, which handles no messages."""
+def sample(node: Node, placement: Placement, clients: Clients, messages: int, keep_as: pathlib.Path | None) -> Profile:
+    """The counts per message in a round that no failover disturbs. Omits the membership thread, which handles no messages."""
     for _ in range(ATTEMPTS):
         placement.restore()
-        warm_up()
+        clients.run(WARM_UP_MESSAGES)
         if not placement.is_intact():
             continue
         callgrind.control(node.pid, "zero")
-        started = time.monotonic()
-        work()
+        clients.run(messages)
         # The check precedes the dump, whose stall may cause a failover but cannot change the counts.
-        if placement.is_intact():
+        if not placement.has_failed():
             break
         print("repeating a round, because the node under callgrind was treated as failed", flush=True)
     else:
         raise RuntimeError("the machine is too busy for a node under callgrind")
-    seconds = time.monotonic() - started
     threads = callgrind.dump(node.pid, node.directory, keep_as)
     # Membership moves to another thread whenever it blocks.
     others = [it for it in threads if not any(count and GOSSIP in name for name, count in it.functions.items())]
     if len(others) == len(threads):
         raise RuntimeError("no thread runs the gossip: the binary may lack its symbols")
-    return Sample(callgrind.total(others), seconds)
-
-
-def per_message(busy: Sample, idle: Sample, messages: int) -> Profile:
-    """The counts per message, without those that the idle node would have had in the same time."""
-    scale = busy.seconds / idle.seconds
-    figures, functions = ({name: (count - scale * base.get(name, 0)) / messages for name, count in counts.items()}
-                          for counts, base in zip(busy.profile, idle.profile, strict=True))
-    return Profile(figures | {IDLE: scale * idle.profile.figures[INSTRUCTIONS] / messages}, functions)
+    return Profile(*({name: count / messages for name, count in counts.items()} for counts in callgrind.total(others)))
 
 
 def supported_settings(program: str) -> list[str]:
@@ -214,7 +190,7 @@ def measure_load(program: str, load: str, options: argparse.Namespace, keep: pat
     """One node takes each role in turn."""
     arguments = LOADS[load].options.split()
     queues = [f"{load}-{number}" for number in range(option(arguments, "--queues", 1))]
-    busy: dict[str, list[Sample]] = {}
+    by_role: dict[str, list[Profile]] = {}
     with profiled_cluster(program, queues, options.cache_misses) as cluster:
         first, second, node = cluster.nodes
         # This order needs only one handover per queue.
@@ -226,11 +202,10 @@ def measure_load(program: str, load: str, options: argparse.Namespace, keep: pat
             with contextlib.closing(Clients(entry, queues, arguments)) as clients:
                 # Instrumentation stays on, because each change makes callgrind translate all code again.
                 callgrind.control(node.pid, "instrumentation", "on")
-                warm_up, work = (functools.partial(clients.run, it) for it in (WARM_UP_MESSAGES, options.messages))
-                busy[role] = [sample(node, placement, warm_up, work, keep and keep / f"{load}-{role}") for _ in range(options.rounds)]
-        idle = sample(node, placement, lambda: time.sleep(SETTLE_SECONDS), lambda: time.sleep(IDLE_SECONDS), keep and keep / f"{load}-idle")
-    results = {(load, role): [per_message(it, idle, options.messages) for it in busy[role]] for role in ROLES if role in busy}
-    if len(busy) == len(ROLES):
+                keep_as = keep and keep / f"{load}-{role}"
+                by_role[role] = [sample(node, placement, clients, options.messages, keep_as) for _ in range(options.rounds)]
+    results = {(load, role): by_role[role] for role in ROLES if role in by_role}
+    if len(by_role) == len(ROLES):
         results[load, "sum"] = [callgrind.total(list(roles)) for roles in zip(*results.values(), strict=True)]
     return results
 
@@ -249,9 +224,9 @@ def print_table(title: str, results: Results, base: Results | None = None) -> No
             values = [it.figures[name] for it in rounds]
             median = statistics.median(values)
             cell = f"{median:,.{0 if median >= 100 else 2}f}"
-            if len(values) > 1 and median and name != IDLE:
+            if len(values) > 1 and median:
                 cell += f" ±{(max(values) - min(values)) / 2 / abs(median):.1%}"
-            if base and name != IDLE and (other := statistics.median(it.figures[name] for it in base[key])):
+            if base and (other := statistics.median(it.figures[name] for it in base[key])):
                 cell += f" ({median / other:.3f}×)"
             cells.append(cell)
         print(f"| {' | '.join([*key, *cells])} |", flush=True)

@@ -28,6 +28,10 @@ class Placement:
         queues = self.nodes[0].get("/api/queues")
         return all(map(self.is_placed, queues)) and self.history(queues) == self.restored
 
+    def has_failed(self) -> bool:
+        """Whether a node has failed since `restore`. It reads only the logs, because a request would add to the node's counts."""
+        return self.restored is None or self.failures() != self.restored[1]
+
     def try_restore(self) -> bool:
         queues = self.nodes[0].get("/api/queues")
         if misplaced := [it for it in queues if not self.is_placed(it)]:
@@ -52,4 +56,7 @@ class Placement:
         return (queue["state"], queue["leader"], len(queue["in_sync"])) == ("running", self.leader.name, len(self.nodes))
 
     def history(self, queues: list[dict]) -> tuple[int, int]:
-        return sum(it["epoch"] for it in queues), sum(node.log().count(FAILURE) for node in self.nodes)
+        return sum(it["epoch"] for it in queues), self.failures()
+
+    def failures(self) -> int:
+        return sum(node.log().count(FAILURE) for node in self.nodes)
