@@ -192,6 +192,23 @@ class Restores(unittest.TestCase):
             self.assertIn(warning, restore(node, at, "--queue", "brief", status=1))
             self.assertNotIn("warning", restore(node, at, "--queue", "first", "--check") + restore(node, before, "--check"))
 
+    def test_lost_heads_and_manifests_are_replaced(self) -> None:
+        with Cluster(*s3.settings("replaced"), nodes=1) as cluster:
+            [node] = cluster.nodes
+            archive(node)
+            publish(node, "first", range(2))
+            await_restorable(node)
+            # Nothing replaces the heads of the first process, but those of the second supersede them.
+            node.stop()
+            cluster.up()
+            await_restorable(node, 2)
+            lost = [key for key in s3.objects("replaced/") if re.search("/(heads|manifests)/", key)]
+            self.assertGreaterEqual(len(lost), 6)
+            for key in lost:
+                s3.delete(key)
+            eventually("replaced", lambda: node.attempt("restore", "--at", "latest", "--check").returncode == 0, interval=1)
+            self.assertIn("contains 2 messages", restore(node, "latest", "--check"))
+
     def test_manifests_expire_with_the_window(self) -> None:
         with Cluster(*s3.settings("window", restore_window="2s"), nodes=1) as cluster:
             [node] = cluster.nodes

@@ -86,6 +86,7 @@ pub(super) struct Controller<'a> {
     awaited: Option<(u64, Arc<Placement>)>,
     /// The number of consecutive rounds in which a queue was not covered.
     stalled_rounds: u32,
+    rounds: u64,
     swept: u64,
     /// When the other markers were first read.
     first_compared: Option<Instant>,
@@ -104,6 +105,7 @@ impl<'a> Controller<'a> {
             placement: Arc::default(),
             awaited: None,
             stalled_rounds: 0,
+            rounds: 0,
             swept: 0,
             first_compared: None,
         }
@@ -129,6 +131,7 @@ impl<'a> Controller<'a> {
         }
         self.marker.history = self.node.membership.history();
         self.compare_markers(&listed, now).await?;
+        self.check_manifest().await?;
         self.follow_catalog().await?;
         self.verdict.error = None;
         if self.marker.manifests.is_empty() {
@@ -193,6 +196,18 @@ impl<'a> Controller<'a> {
         let is_alone = conflict.is_none() && (self.others.is_empty() || watched > CLOCK_MARGIN + 2 * interval);
         self.verdict.may_delete_until = if is_alone { now + 2 * interval + CLOCK_MARGIN } else { 0 };
         self.verdict.conflict = conflict;
+        Ok(())
+    }
+
+    /// Has the newest manifest written again if a copy of it is lost.
+    async fn check_manifest(&mut self) -> Result<(), BucketError> {
+        self.rounds += 1;
+        let Marker { cluster, ref manifests, .. } = self.marker;
+        if let Some(newest) = manifests.last().filter(|_| self.rounds.is_multiple_of(document::CHECK_ROUNDS))
+            && !document::has_copies(&self.bucket.list(&manifest::directory(cluster)).await?, &newest.key(cluster))
+        {
+            self.applied = None;
+        }
         Ok(())
     }
 
@@ -295,17 +310,13 @@ impl<'a> Controller<'a> {
     }
 
     /// Deletes the documents that the written marker does not refer to, and that are older than its window.
-    async fn sweep(&mut self, mut markers: BTreeMap<String, Vec<String>>) -> Result<(), BucketError> {
+    async fn sweep(&self, mut markers: BTreeMap<String, Vec<String>>) -> Result<(), BucketError> {
         let Marker { cluster, since, ref manifests, ref authors, .. } = self.marker;
         markers.retain(|directory, _| self.others.get(directory).is_some_and(|other| other.time < since));
         let mut expired: Vec<String> = markers.into_values().flatten().collect();
 
         let stored = self.bucket.list(&manifest::directory(cluster)).await?;
-        let [oldest, newest] = [manifests.first(), manifests.last()].map(|it| it.map(|it| it.key(cluster)));
-        let is_stored = |key: &String| stored.iter().any(|listed| listed.key == *key);
-        if !newest.is_some_and(|key| document::copies(&key).iter().all(is_stored)) {
-            self.applied = None;
-        }
+        let oldest = manifests.first().map(|it| it.key(cluster));
         expired.extend(stored.into_iter().map(|listed| listed.key).filter(|key| Some(key) < oldest.as_ref()));
 
         // A process whose report has not arrived yet has written its pages more recently.

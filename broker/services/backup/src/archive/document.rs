@@ -4,11 +4,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
-use warren_bucket::{Bucket, BucketError};
+use warren_bucket::{Bucket, BucketError, Listed};
 
 use super::unless_lost;
 
 const FORMAT: &str = "warren-1";
+/// Writers look for lost copies of their current documents once in this many rounds.
+pub(super) const CHECK_ROUNDS: u64 = 10;
 
 /// The first half of the SHA-256, in hexadecimal digits.
 pub(super) fn digest(bytes: &[u8]) -> String {
@@ -32,6 +34,11 @@ pub(super) async fn get<T: DeserializeOwned>(bucket: &Bucket, key: &str) -> Resu
 /// The keys of a document that is stored twice.
 pub(super) fn copies(key: &str) -> [String; 2] {
     [key.to_owned(), format!("{key}.copy")]
+}
+
+/// Whether a sorted listing has both copies of a document.
+pub(super) fn has_copies(listing: &[Listed], key: &str) -> bool {
+    copies(key).iter().all(|key| listing.binary_search_by(|listed| listed.key.cmp(key)).is_ok())
 }
 
 pub(super) async fn put_twice(bucket: &Bucket, key: &str, contents: Bytes) -> Result<(), BucketError> {

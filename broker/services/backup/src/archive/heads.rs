@@ -15,7 +15,7 @@ use super::marker::Marker;
 use super::{document, unless_lost};
 
 const QUEUES_PER_PAGE: usize = 1_024;
-/// All pages are rewritten after this many milliseconds, which replaces lost ones.
+/// All pages are rewritten after this many milliseconds, which replaces damaged ones.
 pub(super) const REWRITE_PERIOD: u64 = 86_400_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +43,12 @@ pub(super) fn directory(cluster: u64) -> String {
     format!("{}/heads", cluster_directory(cluster))
 }
 
+fn author_directory(cluster: u64, author: u64) -> String {
+    format!("{}/{author:016x}", directory(cluster))
+}
+
 pub(super) fn key(cluster: u64, author: u64, page: usize) -> String {
-    format!("{}/{author:016x}/{page:06}", directory(cluster))
+    format!("{}/{page:06}", author_directory(cluster, author))
 }
 
 /// The heads that this process publishes.
@@ -56,6 +60,7 @@ pub(super) struct Heads {
     retired: BTreeMap<QueueId, u64>,
     unwritten: BTreeSet<usize>,
     version: u64,
+    rounds: u64,
 }
 
 impl Heads {
@@ -108,7 +113,7 @@ impl Heads {
         self.unwritten.extend(0..self.pages.len());
     }
 
-    /// Writes the changed pages, and returns the number of all pages.
+    /// Writes the changed and the lost pages, and returns the number of all pages.
     pub(super) async fn write(
         &mut self,
         bucket: &Bucket,
@@ -116,6 +121,12 @@ impl Heads {
         author: u64,
         history: &History,
     ) -> Result<usize, BucketError> {
+        self.rounds += 1;
+        if self.rounds.is_multiple_of(document::CHECK_ROUNDS) && self.unwritten.len() < self.pages.len() {
+            let listing = bucket.list(&author_directory(cluster, author)).await?;
+            let is_lost = |page: &usize| !document::has_copies(&listing, &key(cluster, author, *page));
+            self.unwritten.extend((0..self.pages.len()).filter(is_lost));
+        }
         while let Some(&page) = self.unwritten.first() {
             self.version += 1;
             let stored = StoredPage { version: self.version, history: history.tail(), heads: &self.pages[page] };
@@ -126,10 +137,19 @@ impl Heads {
     }
 }
 
-/// Reads the newest head of each queue. Lost pages are added to `damage`.
-pub(super) async fn read(bucket: &Bucket, marker: &Marker, damage: &mut Vec<String>) -> Result<Page, BucketError> {
+/// Reads the newest head of each queue. Lost pages are added to `damage`, unless their author had retired before
+/// `point`: the restorable point passed that time only after its successors had published the heads of all queues.
+pub(super) async fn read(
+    bucket: &Bucket,
+    marker: &Marker,
+    point: u64,
+    damage: &mut Vec<String>,
+) -> Result<Page, BucketError> {
     let mut newest = Page::new();
     for (id, author) in &marker.authors {
+        let mut superseded = Vec::new();
+        let damage =
+            if author.retired_at.is_some_and(|retired| retired < point) { &mut superseded } else { &mut *damage };
         for page in 0..author.pages {
             let page = read_page(bucket, &key(marker.cluster, *id, page), damage).await?;
             // A copy of a cluster inherits authors that continue to write for the original.

@@ -41,7 +41,8 @@ impl Backups {
         let (earlier, later) = marker.manifests.split_at(marker.manifests.partition_point(|it| it.time <= time));
         let current = earlier.last().ok_or_else(|| BucketError::Damaged(marker.key()))?;
         let mut manifest: Manifest = document::get_either(bucket, &current.key(marker.cluster)).await?;
-        let mut heads = heads::read(bucket, &marker, &mut damage).await?;
+        let point = later.first().map_or(time, |next| next.point.min(time));
+        let mut heads = heads::read(bucket, &marker, point, &mut damage).await?;
         let mut short_lived = ShortLivedQueues::default();
         // A manifest is dated after its export, so a queue that was declared during the export is in the one after it.
         for next in &later[..later.iter().take_while(|next| next.changed_after < time).count()] {
