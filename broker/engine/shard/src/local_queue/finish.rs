@@ -4,6 +4,7 @@ use warren_queue_messages::QueueMessage;
 use warren_replication::mutation::{self, Mutation};
 
 use super::{LocalQueue, Turn, needs_lease};
+use crate::leader::queue::Leader;
 use crate::leader::{LeaderSide, Log};
 use crate::step::AlarmKind;
 
@@ -45,7 +46,7 @@ impl LocalQueue {
     }
 
     fn finish_leading(&mut self, turn: &mut Turn<'_>) {
-        let pumps = std::mem::take(&mut self.needs_pump) || self.stream().is_some();
+        let pumps = std::mem::take(&mut self.needs_pump) || self.leader().is_none_or(Leader::has_incremental_work);
         if pumps {
             self.pump(turn);
             self.note_counters(turn);

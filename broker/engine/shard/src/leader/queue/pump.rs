@@ -71,6 +71,11 @@ impl Leader {
         }
     }
 
+    /// Whether it has work that is limited per turn, which would slow down if turns skipped [`Self::pump`].
+    pub(crate) fn has_incremental_work(&self) -> bool {
+        self.dispatch.scan.is_some() || self.shared.queue.is_behind()
+    }
+
     fn resume(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         // Without its session, a held publish that is already in the log would be accepted again.
         if !self.admission.is_holding() || mutation::on(Mutation::EndHeldSessions) {
