@@ -4,12 +4,14 @@
 //! committed. The guarantee holds only if the leader's disk has kept all the data that it reported as durable. A mirror
 //! therefore requires evidence before it truncates.
 
+use serde::{Deserialize, Serialize};
+
 use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
 use crate::types::{Index, Position};
 
 /// The information about the leader's log that a message carries.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Evidence {
     /// The leader's commit index.
     pub(crate) commit: Index,

@@ -34,6 +34,8 @@ pub(crate) struct Mirror {
     left_behind: bool,
     /// Whether this mirror has refused to truncate entries that may be committed (§5.2).
     is_objecting: bool,
+    /// A conflicting entry of the leader that arrived before the applied catalog showed the leader's election.
+    unresolved: Option<Box<(Position, Evidence)>>,
 }
 
 /// The entries of one `Append`.
@@ -186,7 +188,7 @@ impl Mirror {
     ) -> bool {
         match state.resolve(theirs, leader) {
             Resolution::Yield => return true,
-            Resolution::Wait => {}
+            Resolution::Wait => self.unresolved = Some(Box::new((theirs, leader))),
             resolution @ (Resolution::Keep | Resolution::KeepCommitted) => {
                 if !std::mem::replace(&mut self.is_objecting, true) && resolution == Resolution::KeepCommitted {
                     out.push(Action::Conflict(theirs.index, Conflict::Kept));
@@ -201,8 +203,17 @@ impl Mirror {
         false
     }
 
+    /// Handles a newer assignment. A conflict that has waited for it is resolved now, because the leader may remove this
+    /// mirror from the in-sync set before it sends the entry again (§5.2 †).
+    pub(crate) fn on_assigned(&mut self, state: &ReplicaState, out: &mut Vec<Action>) {
+        self.contest(state, out);
+        if let Some((theirs, leader)) = self.unresolved.take().map(|it| *it) {
+            self.may_truncate(state, theirs, leader, out);
+        }
+    }
+
     /// Asks to be elected, if this replica objects to its leader's log and could lead.
-    pub(crate) fn contest(&self, state: &ReplicaState, out: &mut Vec<Action>) {
+    fn contest(&self, state: &ReplicaState, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.as_ref().filter(|_| self.is_objecting) else { return };
         if assignment.may_lead(&state.me.member()) && assignment.is_sound(&state.me) && state.damage().is_none() {
             out.push(Action::Contest(Arc::clone(assignment)));

@@ -217,7 +217,7 @@ impl Replica {
             Role::Leader(_) => self.step_down(out),
             // §4.0: a process never leads the same epoch twice, and never leads a superseded epoch.
             Role::Mirror(mirror) => {
-                mirror.contest(&self.state, out);
+                mirror.on_assigned(&self.state, out);
                 let again = assignment.epoch <= self.state.led && !mutation::on(Mutation::LeadAgain);
                 if leading && !again && assignment.isr.contains(&me.member()) {
                     self.state.led = assignment.epoch;

@@ -63,6 +63,14 @@ fn the_last_entry_yields_only_to_a_proven_leader() {
 }
 
 #[test]
+fn a_conflict_that_precedes_the_assignment_is_contested_without_another_append() {
+    let mut mirror = restarted(assigned(1, 1, process(C), &[A, B, C], 1));
+    assert!(!contests(&replace(&mut mirror, 4, 0, Some(false))));
+    assert!(contests(&mirror.step(assigned(2, 2, process(B), &[A, B], 1))));
+    assert_eq!(mirror.replica.last(), at(1, 4));
+}
+
+#[test]
 fn a_mirror_that_is_removed_before_it_is_elected_sets_its_entries_aside() {
     let mut mirror = restarted(assigned(2, 2, process(B), &[A, B], 1));
     replace(&mut mirror, 4, 0, Some(false));
@@ -78,8 +86,8 @@ fn committed_entries_are_kept_after_a_restart_even_outside_the_sets() {
     // Only the catalog can tell whether the election was unclean.
     let actions = replace(&mut mirror, 3, 0, Some(true));
     assert!(matches!(actions[..], [Action::Send { message: MirrorMessage::Diverged { .. }, .. }]));
-    mirror.step(assigned(2, 2, process(B), &[B], 1));
-    let actions = replace(&mut mirror, 3, 0, Some(true));
+    let mut actions = mirror.step(assigned(2, 2, process(B), &[B], 1));
+    actions.extend(replace(&mut mirror, 3, 0, Some(true)));
     assert!(actions.contains(&Action::Conflict(Index(3), Conflict::Kept)) && !contests(&actions));
     assert_eq!(mirror.replica.last(), at(1, 4));
 
