@@ -165,8 +165,10 @@ def overlapping_subscriptions_deliver_at_the_highest_qos(t):
     for payload in (b"overlap", b"last"):
         publisher.publish(t.topic, payload, 2)
     copies = []
-    while (message := client.receive()).payload != b"last":
-        copies.append(message.qos)
+    # Messages keep their order only within a QoS, so the QoS 0 copy of the last one may overtake the first.
+    while (message := client.receive()).payload != b"last" or message.qos < 2:
+        if message.payload == b"overlap":
+            copies.append(message.qos)
     assert max(copies) == 2 and len(copies) <= 3, copies
 
 
