@@ -33,7 +33,8 @@ impl NewestObjects {
         let is_listed = || self.listed.lock().get(&queue) == Some(&(run.last, run.writer));
         let _listing = self.listings.acquire().await;
         if !is_listed() {
-            let after = keys::queue_directory(run.writer.cluster, queue);
+            // SeaweedFS skips a directory if the listing starts at its name. Every writer's name sorts after `0`.
+            let after = format!("{}/0", keys::queue_directory(run.writer.cluster, queue));
             let page = bucket.list_after(&keys::queues_directory(run.writer.cluster), &after, PAGE).await?;
             let mut listed = self.listed.lock();
             if listed.len() >= MAX_LISTED_QUEUES {
