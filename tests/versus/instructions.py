@@ -19,7 +19,7 @@ from pika.channel import Channel
 from tests.support.cluster import PERSISTENT, TIMEOUT, WARREN, Cluster, Node, eventually
 from tests.versus import callgrind
 from tests.versus.callgrind import INSTRUCTIONS, Profile
-from tests.versus.placement import Placement
+from tests.versus.placement import LOCAL_LEADER, Placement
 from tests.versus.table import LOADS, option
 
 ROLES = ("entry", "leader", "mirror")
@@ -90,6 +90,8 @@ class Clients:
                 self.undelivered.remove(body)
                 self.complete()
 
+        # `Placement` may replace the queue.
+        channel.add_on_cancel_callback(lambda _: channel.basic_consume(queue, on_delivery))
         channel.basic_qos(prefetch_count=self.prefetch)
         channel.basic_consume(queue, on_delivery, callback=lambda _: self.complete())
 
@@ -168,7 +170,7 @@ def profiled_cluster(program: str, queues: list[str], simulates_caches: bool) ->
         first, _, node = cluster.nodes
         with first.channel() as channel:
             for queue in queues:
-                channel.queue_declare(queue, durable=True, arguments={"x-queue-leader-locator": "client-local"})
+                channel.queue_declare(queue, durable=True, arguments=LOCAL_LEADER)
         node.stop()
         node.prefix = callgrind.prefix(node.directory, simulates_caches)
         cluster.run(node, **callgrind.ENVIRONMENT)

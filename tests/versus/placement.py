@@ -11,6 +11,7 @@ from tests.support.cluster import TIMEOUT, Cluster, Node, NotYet, eventually
 
 # The controller logs this for a dead node, even if that node was only a mirror.
 FAILURE = "nodes are down"
+LOCAL_LEADER = {"x-queue-leader-locator": "client-local"}
 
 
 class Placement:
@@ -45,12 +46,12 @@ class Placement:
         return True
 
     def hand_over(self, queue: str) -> None:
-        # Release 0.4.0 has only the second action.
-        for action in ("hand_over", "restart"):
-            body = {"action": action, "node": self.leader.name}
-            if self.nodes[0].status("POST", f"/api/queues/%2F/{queue}/actions", body) != HTTPStatus.BAD_REQUEST:
-                return
-        raise RuntimeError("this build cannot hand a queue over")
+        body = {"action": "hand_over", "node": self.leader.name}
+        if self.nodes[0].status("POST", f"/api/queues/%2F/{queue}/actions", body) == HTTPStatus.BAD_REQUEST:
+            # Release 0.4.0 lacks this action. Queues are empty between rounds, so a new one is equivalent.
+            with self.leader.channel() as channel:
+                channel.queue_delete(queue)
+                channel.queue_declare(queue, durable=True, arguments=LOCAL_LEADER)
 
     def is_placed(self, queue: dict) -> bool:
         return (queue["state"], queue["leader"], len(queue["in_sync"])) == ("running", self.leader.name, len(self.nodes))
