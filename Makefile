@@ -34,9 +34,11 @@ cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3
 build: ## Build the warren binary quickly, optimizing only the path of a message
 build: PROFILE = release
 dist-build: PROFILE = dist
+# With PGO=1, the `dist` binary is compiled twice, for profile-guided optimization.
+dist: PGO ?= 1
 build dist-build: $(if $(GIVEN_WARREN),,prerequisites)
 ifeq ($(GIVEN_WARREN),)
-	deploy/cargo.sh build --profile $(PROFILE) --locked --package warren
+	$(if $(filter dist-1,$(PROFILE)-$(PGO)),deploy/pgo/build.sh,deploy/cargo.sh build --profile $(PROFILE) --locked --package warren)
 	$(if $(filter dist,$(PROFILE)),deploy/cargo.sh build --profile dist --locked --package warren-relay)
 else
 	@[[ -f "$(WARREN)" && -x "$(WARREN)" ]] || { echo "WARREN=$(WARREN) is not an executable file" >&2; exit 2; }
@@ -49,7 +51,7 @@ deb: dist-build ## Build the Debian packages (VERSION=0.4.0-1, DEB=output direct
 	@deploy/prerequisites.sh deb
 	deploy/debian/build.sh "$(DIST_WARREN)" "$(DEB)" $(VERSION)
 
-dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.4.0-1, DIST=output directory)
+dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.4.0-1, DIST=output directory, PGO=0)
 	@deploy/prerequisites.sh deb
 	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
 

@@ -1,0 +1,9 @@
+// Linked into the instrumented binary only. Warren ends with `_exit`, which skips the handler that writes the profile.
+
+int __llvm_profile_write_file(void);
+_Noreturn void __real__exit(int status);
+
+_Noreturn void __wrap__exit(int status) {
+    __llvm_profile_write_file();
+    __real__exit(status);
+}
