@@ -35,7 +35,7 @@ build: ## Build the warren binary quickly, optimizing only the path of a message
 build: PROFILE = release
 dist-build: PROFILE = dist
 # With PGO=1, the `dist` binary is compiled twice, for profile-guided optimization.
-dist: PGO ?= 1
+PGO ?= $(if $(filter dist,$(MAKECMDGOALS)),1)
 build dist-build: $(if $(GIVEN_WARREN),,prerequisites)
 ifeq ($(GIVEN_WARREN),)
 	$(if $(filter dist-1,$(PROFILE)-$(PGO)),deploy/pgo/build.sh,deploy/cargo.sh build --profile $(PROFILE) --locked --package warren)
