@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import datetime
 import pathlib
+import re
 import shutil
 import tempfile
 import time
@@ -186,6 +187,8 @@ class Backlogs(unittest.TestCase):
             """The queue and method of the requests since the last call, including the next two intervals."""
             backlogs.await_restorable(self.node, 2)
             requests, s3.relay.requests = s3.relay.requests, []
+            # A listing belongs to its prefix. One that all queues share merely starts in a queue's directory.
+            requests = [re.sub(r"start-after=[^&]*", "", it) for it in requests]
             return {(name, it.split()[0]) for it in requests for name, directory in directories.items() if directory in it}
 
         self.assertIn(("idle-local", "PUT"), new_requests())
