@@ -35,7 +35,7 @@ class Suite:
     after: tuple[str, ...] = ("build",)
     # A lane of scheduler.py.
     lane: str = "timed"
-    # The variables that shorten a suite of `make soak` when it runs in a slice.
+    # The variables that shorten a suite of `make soak` when it runs in a slice. The caller's values take precedence.
     in_slice: dict[str, str] = dataclasses.field(default_factory=dict)
 
 
@@ -133,16 +133,13 @@ TEST = [
         python("replication/haproxy.py")], TWO_THREADS),
     Suite("page", "Lints and browser tests of the management page (PICTURES=screenshot directory)", "page",
           ['tests/page/check.sh ${FILTER:+"--test-name-pattern=$FILTER"} "$@"']),
-    Suite("remote", "Shovels, federation and sites; migration too, if RabbitMQ 3.10 is installed", "python", [
+    Suite("remote", "Shovels, federation and sites", "python", [
         python("remote/shovel.py --messages 2000"),
         python("remote/federation.py"),
         Unittest("remote.test_federation_objects remote.test_stream_shovels", interpreter_options="-W ignore::ResourceWarning"),
         python("remote/sites.py"),
         python("remote/site_queues.py"),
-        python("remote/links.py"),
-        ("if [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]]; then "
-         "tests/migration/from_rabbitmq.sh --queues 20 --messages 2000 --kills 1 --after 1.5; "
-         "else printf '%s: migration: RabbitMQ 3.10 is not installed\\n' SKIPPED; fi")], TWO_THREADS),
+        python("remote/links.py")], TWO_THREADS),
     Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
         f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,limits,stomp,amqp10,stream,kafka,mqtt",
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done'], lane="last"),
@@ -192,6 +189,12 @@ SOAK = [
           [f'tests/drills/on_packages.sh "$@" {UNITTEST_FILTER} tests.drills.deployed'], after=WITH_PROGRAMS),
     Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
+    Suite("migration", 'Migrate from RabbitMQ 3.10, and run it as a site (installs it; OPTIONS="--queues 1000")', "python",
+          ['tests/migration/from_rabbitmq.sh "$@"']),
+    Suite("link-replacement", "Replace each end of each kind of link under load: RabbitMQ 3.10 and 4.2 by Warren, and back (needs micromamba)",
+          "python", [f'tests/remote/replacement.sh "$@" {UNITTEST_FILTER}'], TWO_THREADS),
+    Suite("manifests", "Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)",
+          "python packages", ["tests/drop_in/manifests.sh"]),
     Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
           ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
     Suite("outbox-examples", "The outbox examples in Python, Go and Node, with the standalone relay", "python delivery examples",
@@ -257,10 +260,10 @@ SLICES = [
     ("soak-spring", "soak-delivery", "jms"),
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
     ("upgrade", "soak-shared-log", "soak-chaos"),
-    ("soak-simulations", "soak-store", "soak-busy"),
+    ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
     ("soak-joining", "soak-installers", "deny", "outbox-examples"),
-    ("kafka-drill", "mqtt-drill", "docs"),
-    ("partial-failures",),
+    ("kafka-drill", "mqtt-drill", "docs", "migration"),
+    ("partial-failures", "manifests"),
     ("soak-archive", "archive-capacity", "archive-chaos"),
 ]
 
@@ -277,12 +280,6 @@ ON_REQUEST = [
           f'WARREN_MODEL="${{BOUND:-large}}" {CARGO_TEST} --lib -- model::promises --nocapture'),
     Suite("drills", "All drills that this machine supports, plotted in drills.html (DRILLS=all)", "drills",
           ['"$WARREN" drill ${DRILLS:-all} --html drills.html "$@"']),
-    Suite("migration", 'Migrate from RabbitMQ 3.10, and run it as a site (installs it; OPTIONS="--queues 1000")', "python",
-          ['tests/migration/from_rabbitmq.sh "$@"']),
-    Suite("link-replacement", "Replace each end of each kind of link under load: RabbitMQ 3.10 and 4.2 by Warren, and back (needs micromamba)",
-          "python", [f'tests/remote/replacement.sh "$@" {UNITTEST_FILTER}'], TWO_THREADS),
-    Suite("manifests", "Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)",
-          "python packages", ["tests/drop_in/manifests.sh"]),
     Suite("kubernetes-api", "Install and upgrade the chart and the manifest on a real kube-apiserver (needs micromamba)", "python",
           [f'tests/drop_in/control_plane.sh "$@" {UNITTEST_FILTER}'], after=()),
     Suite("ctl-tools", "Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)", "python ctl-tools", [Unittest("ctl.tools")]),
