@@ -76,8 +76,10 @@ bench: ## Measure the throughput and latency of a local cluster
 versus: ## Compare speed and failover with RabbitMQ
 
 LISTED_SUITES := soak slice check lint rust simulate fuzz drills upgrade docs manual bench versus
-.PHONY: $(LISTED_SUITES)
-$(LISTED_SUITES):
+# .DEFAULT does not apply to the name of a directory, so `make tests` would succeed without testing.
+RUNNER_TARGETS := $(sort $(LISTED_SUITES) broker client deploy membership proto replication security tests tools)
+.PHONY: $(RUNNER_TARGETS)
+$(RUNNER_TARGETS):
 	@$(RUN) $@
 
 .DEFAULT:

@@ -102,7 +102,8 @@ def environment_of(suite: Suite, settings: Settings) -> dict[str, str]:
         environment["WARREN"] = settings.warren
     elif "dist-build" in suite.after:
         environment["WARREN"] = settings.dist_warren
-    return environment | (suite.in_slice if settings.is_slice else {})
+    given = {name: value for name in suite.in_slice if (value := os.environ.get(name))}
+    return environment | (suite.in_slice if settings.is_slice else {}) | given
 
 
 def names_of(run: Unittest) -> list[str]:
@@ -183,7 +184,8 @@ def print_plan(selected: dict[str, list[str]], settings: Settings) -> None:
         suite = SUITES[job.name]
         facts = [f"lane {job.lane}", *(f"after {name}" for name in job.after), *(f"needs {need}" for need in suite.needs.split()),
                  *(f"{name}={value}" for name, value in job.environment.items())]
-        print(f"== {job.name}: {', '.join(facts)}", *selected.get(job.name, suite.commands), sep="\n")
+        commands = [command.replace('"$@"', shlex.join(settings.options)) for command in selected.get(job.name, suite.commands)]
+        print(f"== {job.name}: {', '.join(facts)}", *commands, sep="\n")
 
 
 def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:

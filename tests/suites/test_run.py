@@ -172,6 +172,14 @@ class Selection(unittest.TestCase):
         self.assertEqual(self.outcome("slice"), (True, ["built", "one binary", "two 1"]))
         self.assertIn("2 passed, 0 failed, 0 skipped", sys.stdout.getvalue())
 
+    def test_the_callers_size_replaces_that_of_the_suite_and_the_slice(self):
+        self.enterContext(mock.patch.dict(os.environ, SIZE="7"))
+        self.assertEqual([self.outcome("good", is_slice=is_slice)[1][-1] for is_slice in (False, True)], ["two 7"] * 2)
+
+    def test_a_dry_run_shows_the_options(self):
+        self.assertEqual(self.outcome("good", options=["--name", "a b"], is_dry_run=True), (True, []))
+        self.assertIn("echo two $SIZE --name 'a b'", sys.stdout.getvalue())
+
     def test_the_date_of_the_commit_selects_the_slice(self):
         self.enterContext(mock.patch.dict(os.environ, SLICE=""))
         days = range(len(table.SLICES))
@@ -202,6 +210,11 @@ class Table(unittest.TestCase):
     def test_names_are_unique_and_groups_resolve(self):
         self.assertEqual(len({*table.SUITES, *table.GROUPS}), sum(map(len, table.SECTIONS.values())) + len(table.GROUPS))
         self.assertTrue(run.resolve(list(table.GROUPS)))
+
+    def test_a_directory_is_not_a_target(self):
+        done = subprocess.run(["make", "tests"], cwd=scheduler.ROOT, capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 2)
+        self.assertIn("unknown suite tests: try test", done.stderr)
 
     def test_make_test_runs_every_test_module(self):
         commands = [command for suite in table.TEST for command in suite.commands if isinstance(command, table.Unittest)]
