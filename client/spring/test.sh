@@ -20,6 +20,9 @@ trap 'rm -rf "$repository"' EXIT
 maven=(mvn --batch-mode --quiet -Dsurefire.failIfNoSpecifiedTests=false)
 if (($# == 2)); then
     "${maven[@]}" verify
+    if [[ $(mvn --version) =~ Java\ version:\ ([0-9]+) ]] && ((BASH_REMATCH[1] < 21)); then
+        echo "SKIPPED: the starter with virtual threads: Maven does not use Java 21 or later"
+    fi
     echo "test result: ok. Spring AMQP, Spring Cloud Stream and the starter work with Spring Boot 3"
     exit
 fi

@@ -161,14 +161,14 @@ class Access(unittest.TestCase):
         self.assertIn("DEBUG", node.log())
         assert_no_secrets(node)
 
-    if IS_SEAWEEDFS:
-        def test_a_wrong_key_is_reported_and_replaced_without_a_restart(self):
-            self.addCleanup(s3.write_credentials, SECRET_KEY)
-            s3.write_credentials("mistyped-secret-key")
-            [node] = self.enterContext(one_node("rotation")).nodes
-            backlogs.fill(node, "orders")
-            self.assertRegex(eventually("reported", lambda: errors(node))[0], "403|SignatureDoesNotMatch")
-            assert_no_secrets(node, "mistyped-secret-key")
-            s3.write_credentials(SECRET_KEY)
-            backlogs.await_offloaded(node, "orders")
-            self.assertEqual(consume(node, "orders"), ALL)
+    @unittest.skipUnless(IS_SEAWEEDFS, "moto accepts any key: run `make soak-archive`")
+    def test_a_wrong_key_is_reported_and_replaced_without_a_restart(self):
+        self.addCleanup(s3.write_credentials, SECRET_KEY)
+        s3.write_credentials("mistyped-secret-key")
+        [node] = self.enterContext(one_node("rotation")).nodes
+        backlogs.fill(node, "orders")
+        self.assertRegex(eventually("reported", lambda: errors(node))[0], "403|SignatureDoesNotMatch")
+        assert_no_secrets(node, "mistyped-secret-key")
+        s3.write_credentials(SECRET_KEY)
+        backlogs.await_offloaded(node, "orders")
+        self.assertEqual(consume(node, "orders"), ALL)
