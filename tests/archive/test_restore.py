@@ -272,11 +272,16 @@ class SameCluster(unittest.TestCase):
         self.assertEqual(drain(self.node, "hasty"), [0, 1])
 
     def test_a_message_that_has_just_left_is_restored(self) -> None:
-        self.fill("moved", range(1))
-        at = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=1)
-        self.assertEqual(drain(self.node, "moved"), [0])
-        await_restorable(self.node, 1)
-        self.assertIn("restored 1 of 1", restore(self.node, at.isoformat(), "--queue", "moved"))
+        for queue in (f"moved-{attempt}" for attempt in range(10)):
+            self.fill(queue, range(1))
+            began = time.monotonic()
+            self.assertEqual(drain(self.node, queue), [0])
+            at = now()
+            # On a busy machine, the settle may already be older than the margin.
+            if time.monotonic() - began < MARGIN / 2:
+                break
+        await_restorable(self.node)
+        self.assertIn("restored 1 of 1", restore(self.node, at, "--queue", queue))
 
     def test_a_backlog_is_restorable_once_a_policy_archives_it(self) -> None:
         node, before = self.node, self.fill("late", range(3))

@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::time::Duration;
 
 use serde_json::Value;
 use warren_tests::processes::{Cluster, Node, eventually, warren};
@@ -94,8 +93,6 @@ fn disk_copies_of_different_ages_are_detected() {
         fill(&cluster, Node(1), messages);
         name = queue_name(&cluster, Node(1));
         cluster.await_in_sync(Node(1), &name, 3);
-        // A difference of less than a second may go unnoticed (§5.5).
-        std::thread::sleep(Duration::from_secs(1));
         if number == 3 {
             assert!(cluster.down());
         } else {
@@ -103,6 +100,7 @@ fn disk_copies_of_different_ages_are_detected() {
         }
         copy(&data(&cluster, Node(number)), &directory(Node(number)));
         if number < 3 {
+            // The others remember this start, which the copy lacks (§5.5).
             cluster.restart(Node(number));
             cluster.await_in_sync(Node(number), &name, 3);
         }
@@ -147,8 +145,7 @@ fn the_newest_disk_does_not_join_a_rolled_back_cluster() {
     cluster.await_in_sync(Node(1), &name, 3);
     fill(&cluster, Node(1), "220");
     cluster.await_in_sync(Node(1), &name, 3);
-    // Peers are notified five times per second, and persist the value shortly afterwards (§5.5).
-    std::thread::sleep(Duration::from_secs(2));
+    // A node stores the others' watermarks when it shuts down (§5.5).
     assert!(cluster.down());
 
     roll_back(&cluster, Node(1), &directory(Node(1)));
