@@ -140,7 +140,7 @@ TEST = [
         python("remote/sites.py"),
         python("remote/site_queues.py"),
         python("remote/links.py")], TWO_THREADS),
-    Suite("chaos", "One seed of the chaos drill, and the schedules of past failures", "drills", [
+    Suite("chaos", "One seed of the chaos drill, and the fixed schedules in tests/chaos", "drills", [
         f"{CHAOS} --seed 142 --topology three-nodes --workloads queues,idle,large,features,limits,stomp,amqp10,stream,kafka,mqtt",
         f'for schedule in tests/chaos/*.toml; do {CHAOS} --replay "$schedule"; done'], lane="last"),
     Suite("authorization", "Every route and protocol operation with every tag and permission, in own and foreign vhosts", "python",
