@@ -75,7 +75,7 @@ class Suspicion(unittest.TestCase):
         owner.channel().queue_declare("mine", exclusive=True)
         with frozen(*others):
             self.assertIn("connect to another node", await_close(idle))
-            # The node closes both at once, because nodes on the other side of a partition would delete the queue 5 s later.
+            # The node closes both connections together. In a partition, the majority would delete the queue 5 s later.
             self.assertIn("connect to another node", await_close(owner, timeout=5))
             self.assertRaises(CONNECTION_ERRORS, alone.connect)
         eventually("serving", lambda: serves(alone))
