@@ -10,6 +10,8 @@ pub const FORMAT_3: u32 = 8;
 pub const FORMAT_4: u32 = 9;
 /// The first cluster version whose nodes can read storage format 5.
 pub const FORMAT_5: u32 = 10;
+/// The first cluster version whose nodes can read storage format 6.
+pub const FORMAT_6: u32 = 11;
 
 macro_rules! capabilities {
     ($($version:expr => { $($name:ident $about:literal,)* })*) => {
@@ -117,5 +119,8 @@ capabilities! {
         QueueCreators "The catalog records the creator of each queue.",
         Archives "Logs are archived in a bucket, and replicas offload entries to it.",
         ResumedLinks "Links find buffers by RabbitMQ's names, and continue at a shovel's position.",
+    }
+    FORMAT_6 => {
+        PolicyMatching "A policy can skip the queues whose type lacks one of its keys, as in RabbitMQ.",
     }
 }

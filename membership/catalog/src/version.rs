@@ -18,7 +18,7 @@ use super::unclean::Takeover;
 use super::{Capability, State};
 
 /// The highest cluster version that this program supports. [`Capability`] lists the additions of each version.
-pub const VERSION: u32 = 10;
+pub const VERSION: u32 = 11;
 
 /// The parts of the state that were added in version 1. They are stored after the rest, so that the
 /// layout of version 0 stays the same.
