@@ -47,11 +47,11 @@ endif
 prerequisites:
 	@deploy/prerequisites.sh build
 
-deb: dist-build ## Build the Debian packages (VERSION=0.4.0-1, DEB=output directory)
+deb: dist-build ## Build the Debian packages (VERSION=0.6.0-1, DEB=output directory)
 	@deploy/prerequisites.sh deb
 	deploy/debian/build.sh "$(DIST_WARREN)" "$(DEB)" $(VERSION)
 
-dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.4.0-1, DIST=output directory, PGO=0)
+dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.6.0-1, DIST=output directory, PGO=0)
 	@deploy/prerequisites.sh deb
 	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
 

@@ -14,5 +14,9 @@ fi
 if [[ $1 =~ ^(build|test|run)$ && " $* " != *" --release "* && " $* " != *" --profile"* ]]; then
     if clippy-driver --version &>/dev/null; then export RUSTC_WORKSPACE_WRAPPER=clippy-driver; fi
 fi
+# For --version. Only the programs' main.rs read it. A source archive has no commit, even inside another repository.
+if [[ -z ${WARREN_COMMIT-} && -e .git ]] && commit=$(git rev-parse --verify --quiet HEAD); then
+    export WARREN_COMMIT=${commit:0:8}
+fi
 export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/deploy/rustc.sh}
 exec cargo "$@"

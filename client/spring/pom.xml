@@ -5,7 +5,7 @@
 
   <groupId>warren</groupId>
   <artifactId>warren-spring-parent</artifactId>
-  <version>0.4.0</version>
+  <version>0.6.0</version>
   <packaging>pom</packaging>
   <name>Warren for Spring</name>
   <description>Reliable messages for Spring applications</description>

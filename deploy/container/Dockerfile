@@ -17,6 +17,8 @@ COPY deploy/prerequisites.sh deploy/
 RUN deploy/prerequisites.sh build
 COPY . .
 ENV CARGO_TARGET_DIR=/root/.cache/target
+# The context has no .git. For the commit in `warren --version`, pass --build-arg WARREN_COMMIT=$(git rev-parse --short=8 HEAD).
+ARG WARREN_COMMIT
 RUN --mount=type=cache,target=/root/.cache --mount=type=cache,target=/usr/local/cargo/registry \
     deploy/cargo.sh build --profile dist --locked --package warren \
     && deploy/cargo.sh build --profile dist --locked --package warren-relay \

@@ -61,7 +61,7 @@ UNITTEST_FILTER = '${FILTER:+-k "$FILTER"}'
 COMPILE_ALL = "deploy/cargo.sh build --locked --workspace --lib --bins --tests --examples --bench '*'"
 COMPILE_TESTS = f"{COMPILE_ALL} --message-format json-render-diagnostics"
 CLIPPY = f"clippy-driver --version; {COMPILE_ALL} --color never 2>&1 | awk '{{ print }} /^warning/ {{ warned = 1 }} END {{ exit warned }}'"
-EARLIER = '$(tests/upgrade/earlier.sh "${FROM:-0.4.0}")'
+EARLIER = '$(tests/upgrade/earlier.sh "${FROM:-0.5.0}")'
 MESSAGES = '--messages "${MESSAGES:-20000}"'
 LINKS = "python3 tests/docs/links.py"
 CHAOS = 'tests/support/own_network.sh "$WARREN" drill chaos --shrink 0'

@@ -9,6 +9,7 @@ case $1 in
 0.2.0) revision=8a91ded ;;
 0.3.0) revision=1ce3825 ;;
 0.4.0) revision=1ae2958d ;;
+0.5.0) revision=43ae9caf ;;
 *) revision=$1 ;;
 esac
 commit=$(git rev-parse --short "$revision^{commit}")
@@ -20,7 +21,7 @@ if [[ ! -x $cache/warren-$commit ]]; then
     # It has to be linked with the RocksDB that its own lock file names.
     cp deploy/{cargo,rocksdb,rustc}.sh "$cache/source/deploy"
     # Of all levels that optimize, this one compiles fastest.
-    CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_TARGET_DIR=$cache/target \
+    WARREN_COMMIT=$commit CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_TARGET_DIR=$cache/target \
         "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
     mv "$cache/target/release/warren" "$cache/warren-$commit"
 fi

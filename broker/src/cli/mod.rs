@@ -47,6 +47,7 @@ mod super_streams;
 mod trace;
 mod user;
 mod verify;
+mod version;
 mod vhost;
 
 use std::process::ExitCode;
@@ -60,7 +61,8 @@ use warren_broker::process::descriptors;
 
 /// Warren: a RabbitMQ-compatible message broker cluster.
 #[derive(Debug, Parser)]
-#[command(name = "warren", version, about, propagate_version = true, max_term_width = 100, after_help = EXIT_STATUS)]
+#[command(name = "warren", version = version::text(), propagate_version = true)]
+#[command(about, max_term_width = 100, after_help = EXIT_STATUS)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -159,9 +161,12 @@ pub fn command() -> clap::Command {
     <Cli as clap::CommandFactory>::command()
 }
 
-/// Runs the command that the process was started with.
+/// Runs the command that the process was started with. `commit` is the program's commit; it is absent or empty if unknown.
 #[must_use]
-pub fn main() -> ExitCode {
+pub fn main(commit: Option<&str>) -> ExitCode {
+    if let Some(commit) = commit.filter(|commit| !commit.is_empty()) {
+        version::set_commit(commit);
+    }
     if let Some(status) = warren_ctl::main() {
         return status;
     }

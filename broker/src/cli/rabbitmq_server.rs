@@ -19,7 +19,7 @@ use warren_http_client::Client;
 use warren_http_client::model::{NodeStatus, control_paths};
 
 use super::server::{self, Settings, variables};
-use super::{CliError, output, secret};
+use super::{CliError, output, secret, version};
 
 const NAME: &str = "rabbitmq-server";
 /// RabbitMQ's flags have a single hyphen.
@@ -29,7 +29,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run a Warren node with RabbitMQ's configuration.
 #[derive(Debug, Parser)]
-#[command(name = NAME, version, after_help = "Use -detached to run the node in the background.")]
+#[command(name = NAME, version = version::text(), after_help = "Use -detached to run the node in the background.")]
 struct Args {
     #[command(flatten)]
     settings: Settings,

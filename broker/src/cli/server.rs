@@ -12,7 +12,7 @@ use warren_node::LogLines;
 use warren_node::lifecycle::{self, Next, Stopped};
 
 use super::error::ValueError;
-use super::{CliError, output, rabbitmq_server};
+use super::{CliError, output, rabbitmq_server, version};
 use crate::telemetry;
 
 /// Pause before a node restarts itself, so that a lasting shortage does not make it restart in a
@@ -132,6 +132,7 @@ pub(super) fn start_logging(config: &Config) -> Result<LogLines, CliError> {
 
 /// Runs a node, and calls `on_serving` when clients can log in.
 pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>) -> Result<ExitCode, CliError> {
+    tracing::info!(version = version::text(), "starting Warren");
     let (runtime, stopped) = (runtime(config.node.threads)?, Stopped::of(&config));
     // The pid file and the control socket may be on the disk of the data directory.
     warren_store::make_room(&config.node.data);

@@ -4,6 +4,7 @@ mod monitor;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
@@ -24,11 +25,17 @@ const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the relay waits for confirms when it stops. Unconfirmed messages stay in the table.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The release, followed by the commit in parentheses if that is known.
+static VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("WARREN_COMMIT") {
+    None | Some("") => env!("CARGO_PKG_VERSION").to_owned(),
+    Some(commit) => format!("{} ({commit})", env!("CARGO_PKG_VERSION")),
+});
+
 /// Sends the messages that applications insert into the table warren_outbox.
 ///
 /// It creates the tables if they are missing. Several relays may serve one outbox; one sends, and the others stand by.
 #[derive(Debug, Parser)]
-#[command(version)]
+#[command(version = VERSION.as_str())]
 struct Options {
     /// The database: postgres://…, mysql://… or sqlite:FILE
     #[arg(long, env = "WARREN_RELAY_DATABASE", value_name = "URL", hide_env_values = true)]

@@ -5,7 +5,7 @@
   <parent>
     <groupId>warren</groupId>
     <artifactId>warren-spring-parent</artifactId>
-    <version>0.4.0</version>
+    <version>0.6.0</version>
   </parent>
 
   <artifactId>warren-spring</artifactId>
