@@ -31,7 +31,7 @@ from tests.support.cluster import (
     skipped,
 )
 from tests.support.machines import enter
-from tests.upgrade import dialect, released_backup, released_moved
+from tests.upgrade import dialect, released_backup, released_format_5, released_moved
 
 HERE = pathlib.Path(__file__).resolve().parent
 ARCHIVES = HERE / "released"
@@ -40,9 +40,10 @@ SHOP = pika.PlainCredentials("alice", "a secret")
 PREFETCH = 10
 # The only release with an HTTP dialect of its own.
 FIRST_RELEASE = "0.1.0"
-RELEASES_WITH_BACKUPS = ["0.2.0", "0.3.0", "0.4.0"]
+RELEASES_WITH_BACKUPS = ["0.2.0", "0.3.0", "0.4.0", "0.5.0"]
 # The data directories of the others contain moved replicas.
 RELEASES_WITHOUT_MOVES = [FIRST_RELEASE, "0.2.0"]
+RELEASES_BEFORE_FORMAT_5 = [*RELEASES_WITHOUT_MOVES, "0.3.0", "0.4.0"]
 # The commands that the earlier binary runs against upgraded nodes.
 OLD_COMMANDS = ["status", "queues", "queues rebalance --dry-run", "policy list", "policy explain plain", "vhost add more",
                 "vhost list", "user add bob secret", "user list", "permissions set bob .* .* .*",
@@ -135,10 +136,13 @@ def reopen(archive: pathlib.Path) -> None:
         cluster.own = True
         with cluster:
             cluster.up()
-            if archive.name.removesuffix(".tar.xz") not in RELEASES_WITHOUT_MOVES:
+            version = archive.name.removesuffix(".tar.xz")
+            if version not in RELEASES_WITHOUT_MOVES:
                 released_moved.drain(cluster)
+            if version not in RELEASES_BEFORE_FORMAT_5:
+                released_format_5.drain(cluster)
             look(cluster, came_due=True)
-            if archive.name == f"{FIRST_RELEASE}.tar.xz":
+            if version == FIRST_RELEASE:
                 answers_as_before(cluster, ARCHIVES / f"{FIRST_RELEASE}.json")
     print(f"{archive.name}: all messages and definitions are intact")
 
@@ -186,6 +190,8 @@ def write(program: str, version: str) -> None:
     with released(program) as cluster:
         if version not in RELEASES_WITHOUT_MOVES:
             released_moved.fill(cluster)
+        if version not in RELEASES_BEFORE_FORMAT_5:
+            released_format_5.fill(cluster)
         # The message becomes due while the cluster is stopped.
         fill(cluster, delay=5_000)
         subprocess.run([program, "cluster", "down", "--data", cluster.data], check=True, stdout=subprocess.DEVNULL)
@@ -254,6 +260,10 @@ def predates_format_3(program: str) -> bool:
     return subprocess.run([program, "node", "decommission", "--help"], check=False, capture_output=True).returncode != 0
 
 
+def reported_release(program: str) -> str:
+    return subprocess.check_output([program, "--version"], text=True).split()[1]
+
+
 def upgrade(program: str) -> None:
     """Upgrades two nodes, rolls them back, and then upgrades all three. Each node has an active client."""
     with released(program) as cluster:
@@ -290,8 +300,7 @@ def upgrade(program: str) -> None:
         link_runs(one, is_unowned=predates_format_3(program))
         for words in OLD_COMMANDS:
             subprocess.run([program, *words.split(), "--node", one.http], check=True, stdout=subprocess.DEVNULL)
-        # All releases before 0.4.0 report this version.
-        if "0.1.0" in subprocess.check_output([program, "--version"], text=True):
+        if reported_release(program) != reported_release(WARREN):
             three.stop()
             shutil.rmtree(three.directory / "data")
             three.program = program
