@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from tests.conformance.wire import Typed
@@ -12,6 +13,8 @@ Event = dict[str, Any]
 Observations = dict[str, list[Event]]
 # The stream of missing replies and refused connections. They are differences even if both brokers have them.
 FAILURE = "failure"
+INTERNAL_ERROR = 541
+MQTT_SERVER_BUSY = 0x89
 DEATH_FIELD = re.compile(r"\w+\.(x-last-death-queue|(x-death|x-opt-deaths)\.\d+\.count)")
 
 
@@ -73,8 +76,12 @@ def normalize(fields: dict[str, Any]) -> Event:
     for field in event:
         if "death" in field and field.endswith("time"):
             event[field] = "a time"
-    # Warren keeps the reply texts of RabbitMQ 3.10. The code and the failed method are compared.
-    event.pop("reply_text", None)
+    # Warren keeps the reply texts of RabbitMQ 3.10, so the code and the failed method are compared. An internal error needs its text.
+    if event.get("reply_code") != INTERNAL_ERROR:
+        event.pop("reply_text", None)
+    # RabbitMQ converts the former `expiration` of a dead letter for AMQP 1.0 consumers, although it no longer applies.
+    if "annotations.x-first-death-queue" in event:
+        event.pop("header.ttl", None)
     return event
 
 
@@ -112,6 +119,14 @@ def compare(reference: Observations, subject: Observations, after_fault: bool = 
         if ours != theirs or stream == FAILURE:
             differences.append(Difference(stream, ours, theirs))
     return differences
+
+
+def is_catalog_outage(difference: Difference) -> bool:
+    """Whether Warren has refused a step because its catalog did not respond, as during an election on an overloaded machine."""
+    return any("the catalog cannot be written" in event.get("reply_text", "")
+               or event.get("status") == HTTPStatus.SERVICE_UNAVAILABLE
+               or event.get("reason") == MQTT_SERVER_BUSY
+               for event in difference.subject)
 
 
 def without_failover_flag(reference: Event, subject: Event) -> Event:

@@ -7,11 +7,10 @@ Otherwise it is `undefined`: the generator has missed a race.
 import argparse
 import asyncio
 import collections
-import contextlib
 import dataclasses
 
 from tests.differential import lockstep
-from tests.differential.comparison import FAILURE
+from tests.differential.comparison import FAILURE, is_catalog_outage
 from tests.differential.lockstep import Inject, Outcome, Pace, TooSlow
 from tests.differential.program import Program
 from tests.differential.session import Broker
@@ -20,6 +19,7 @@ from tests.differential.shrinking import shrink
 # The pace at which RabbitMQ must agree with itself.
 SLOW = Pace(quiet=0.15, short_ttl=10)
 SHRINKING = Pace(quiet=0.02, patience=1.5)
+MAX_RUNS = 4
 # Further differences are only saved.
 MAX_PRINTED_TRACES = 3
 
@@ -36,15 +36,27 @@ class Examiner:
         self.verdicts: collections.Counter[str] = collections.Counter()
         self.steps: collections.Counter[str] = collections.Counter()
         self.deliveries = 0
+        self.repetitions = 0
         self.shrunk: set[str | None] = set()
 
     async def run(self, program: Program, pace: Pace, subject: Broker | None = None) -> Outcome:
-        """Runs a program, with longer TTLs until the machine is fast enough for them."""
-        for _ in range(4):
-            with contextlib.suppress(TooSlow):
-                return await lockstep.run(program, self.reference, subject or self.subject, pace, None if subject else self.inject)
-            pace = dataclasses.replace(pace, short_ttl=3 * pace.short_ttl)
-        raise TimeoutError(f"program {program.name} is too slow for its TTLs")
+        """Runs a program, and repeats it if the machine was too busy for its TTLs or for Warren's catalog."""
+        outcome = None
+        for _ in range(MAX_RUNS):
+            try:
+                outcome = await lockstep.run(program, self.reference, subject or self.subject, pace, None if subject else self.inject)
+            except TooSlow:
+                reason = f"its TTL of {pace.short_ttl} s was too short"
+                pace = dataclasses.replace(pace, short_ttl=3 * pace.short_ttl)
+            else:
+                if not any(map(is_catalog_outage, outcome.differences)):
+                    return outcome
+                reason = "Warren's catalog had no leader"
+            self.repetitions += 1
+            print(f"repeating program {program.name}, because {reason}", flush=True)
+        if outcome is None:
+            raise TimeoutError(f"the machine is too slow for the TTLs of program {program.name}")
+        return outcome
 
     async def examine(self, program: Program) -> None:
         outcome = await self.run(program, self.pace)

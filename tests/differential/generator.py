@@ -51,7 +51,7 @@ PROPERTIES = {"content_type": "text/plain", "content_encoding": "utf-8", "correl
 # Policy keys that at least one queue type lacks.
 FOREIGN_KEYS = [("max-age", "7D"), ("queue-mode", "lazy"), ("delivery-limit", 5), ("dead-letter-strategy", "at-most-once"),
                 ("stream-max-segment-size-bytes", 1_000_000), ("max-in-memory-length", 10), ("queue-version", 2)]
-INVALID_KEYS = [("expires", 0), ("max-length", -1), ("message-ttl", -1), ("overflow", "drop-tail"), ("max-length-bytes", "many")]
+INVALID_KEYS = [("expires", 0), ("max-length", -1), ("message-ttl", -1), ("overflow", "drop-tail"), ("max-length-bytes", -1)]
 # A binding without arguments makes each of these route every message to its target.
 DEAD_LETTER_EXCHANGES = {"d0": "amq.fanout", "d1": "amq.headers"}
 CHANNELS = ["a1", "a2", "b1"]

@@ -28,9 +28,10 @@ def admit(step: Step, state: State) -> Step | None:
             is_allowed = step.client in state.clients and may_close(step.client, state)
         case "basic.recover":
             is_allowed = step.client not in state.transactions and may_close(step.client, state)
-        case "tx.commit" | "tx.rollback":
-            # A commit that a full queue rejects closes the channel.
-            is_allowed = step.client in state.transactions and may_close(step.client, state)
+        case "tx.commit":
+            is_allowed = step.client in state.transactions and may_commit(step.client, state)
+        case "tx.rollback":
+            is_allowed = step.client in state.transactions
         case "tx.select" | "confirm.select":
             is_allowed = step.client not in state.clients
         case "policy":
@@ -75,10 +76,23 @@ def admit_publish(step: Step, state: State) -> Step | None:
     return step.changed(count=count)
 
 
+def may_commit(channel: str, state: State) -> bool:
+    """A commit that a full queue rejects closes the channel. Race: that error, and the deliveries of the commit's other messages."""
+    if all(state.overflow(queue) == "drop-head" for queue in state.queues.values()):
+        return True
+    return may_close(channel, state) and all(consumer.client != channel for consumer in state.consumers.values())
+
+
 def may_change_policy(step: Step, state: State) -> bool:
     # Avoids "RabbitMQ accepts publishes again only at 80 % of the limit": it stays blocked if the overflow behaviour changes.
     if any(queue.was_full or queue.ready > state.capacity(queue, RESUME_SHARE) for queue in rejecting_quorum_queues(state)):
         return False
+    # Avoids "a policy that lowers a classic queue's limit and sets `reject-publish` drops nothing".
+    changed = state.with_policy(step)
+    for queue in state.queues.values():
+        starts_to_reject = state.overflow(queue) == "drop-head" != changed.overflow(queue)
+        if queue.kind == "classic" and starts_to_reject and queue.ready > changed.capacity(queue):
+            return False
     # Avoids "a new `message-ttl` also expires existing messages".
     bodies = [*state.policies.values(), *filter(None, [step.arguments["body"]])]
     if any(0 <= body["definition"].get("message-ttl", LONG_TTL) < LONG_TTL for body in bodies):
@@ -200,6 +214,11 @@ def may_close(closing: str, state: State) -> bool:
         related = [other for other in consumers if family(other.queue) == family(consumer.queue)]
         sources = {delivery.source for delivery in held if family(delivery.queue) == family(consumer.queue)}
         if len(related) > 1 or sources - {f"consumer {consumer.tag}"}:
+            return False
+    # Avoids "messages that return to a queue as it deletes itself can still be dead-lettered".
+    for queue in filter(None, (state.queues.get(delivery.queue) for delivery in held)):
+        is_deleted = queue.owner == closing or queue.auto_delete and any(consumer.queue == queue.name for consumer in consumers)
+        if is_deleted and state.values(queue, "dead-letter-exchange"):
             return False
     # Race: the order in which the channels of a connection end.
     if len({(family(delivery.queue), delivery.client) for delivery in held}) > len({family(delivery.queue) for delivery in held}):

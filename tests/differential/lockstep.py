@@ -21,7 +21,9 @@ ASYNCHRONOUS = {"policy", "close"}
 # These steps can add a message to a queue.
 ENQUEUING = {"publish", "tx.commit", "settle", "basic.recover", "close"}
 # The longest time between two comparisons, in seconds.
-MAX_PAUSE = 2
+MAX_PAUSE = 1
+# If less of the short TTL remains than these seconds, a difference makes the run too slow.
+MIN_PATIENCE = 5
 
 # Starts a fault of the given kind in the subject, and returns when it has begun.
 Inject = Callable[[str], Awaitable[None]]
@@ -133,7 +135,7 @@ class Lockstep:
         await self.on_both(lambda session: session.run(step))
         queues = {} if step.operation in PASSIVE else self.queues_to_count(step)
         pause = self.pace.quiet * (10 if step.operation in ASYNCHRONOUS else 1)
-        deadline = time.monotonic() + self.pace.patience
+        deadline = time.monotonic() + self.patience()
         previous = None
         while True:
             await self.on_both(lambda session: session.count(queues))
@@ -151,6 +153,13 @@ class Lockstep:
             await asyncio.sleep(pause)
             if differences:
                 pause = min(2 * pause, MAX_PAUSE)
+
+    def patience(self) -> float:
+        """The seconds for which the brokers may disagree. A difference must be reported before the short TTL changes the queues."""
+        if self.period_start is None:
+            return self.pace.patience
+        remaining = self.period_start + self.pace.short_ttl - time.monotonic()
+        return min(self.pace.patience, max(remaining / 2, MIN_PATIENCE))
 
     def queues_to_count(self, step: Step) -> dict[str, dict[str, str]]:
         """The names and types of the queues by connection. A count through the step's node follows the step's own requests."""

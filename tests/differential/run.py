@@ -87,6 +87,7 @@ async def compare_brokers(options: argparse.Namespace, cluster: Cluster | None) 
     have_faults_hit = not disturbed or await examine_with_faults(examiner, disturbed, cluster)
     verdicts = examiner.verdicts
     print(f"{examiner.steps.total()} steps ({', '.join(f'{count} {name}' for name, count in examiner.steps.most_common())})")
+    print(f"{examiner.repetitions} runs were repeated because the machine was too busy")
     print(f"{verdicts.total()} programs with {examiner.deliveries} deliveries: {verdicts['equal']} equal, {verdicts['different']} different, "
           f"{verdicts['undefined']} undefined because RabbitMQ disagreed with itself")
     return have_faults_hit and not verdicts["different"] and verdicts["undefined"] <= MAX_UNDEFINED_SHARE * len(programs)

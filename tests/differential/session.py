@@ -4,6 +4,8 @@ import asyncio
 import dataclasses
 import itertools
 import json
+import time
+from http import HTTPStatus
 from typing import Any
 
 from tests.differential.amqp091 import PROBE, Amqp091
@@ -36,11 +38,17 @@ class Broker:
                 response = await reader.read()
             finally:
                 writer.close()
+        if not response:
+            raise ConnectionError(f"{method} {path}: no response")
         return int(response.split(maxsplit=2)[1]), response.partition(b"\r\n\r\n")[2]
 
     async def require(self, method: str, path: str, body: Any = None) -> Any:
-        """The document of a request that must succeed."""
+        """The document of a request that must succeed. It is repeated while the broker is unavailable."""
+        deadline = time.monotonic() + TIMEOUT
         status, content = await self.request(method, path, body)
+        while status == HTTPStatus.SERVICE_UNAVAILABLE and time.monotonic() < deadline:
+            await asyncio.sleep(1)
+            status, content = await self.request(method, path, body)
         if status >= 300:
             raise ConnectionError(f"{method} {path}: {status} {content!r}")
         return json.loads(content or "null")

@@ -4,6 +4,7 @@ It predicts nothing: it follows the observations on which both brokers have agre
 """
 
 import collections
+import copy
 import dataclasses
 import math
 import re
@@ -29,6 +30,7 @@ class Queue:
     keys: Table
     # The connection of an exclusive queue.
     owner: str | None
+    auto_delete: bool
     ready: int = 0
     # Whether the queue has been above its limit, and not yet back at `RESUME_SHARE`.
     was_full: bool = False
@@ -90,6 +92,13 @@ class State:
                     and UNSUPPORTED_KEYS[queue.kind].isdisjoint(body["definition"])]
         return max(matching, key=lambda body: body["priority"])["definition"] if matching else {}
 
+    def with_policy(self, step: Step) -> "State":
+        """The state in which a `policy` step has succeeded, and has not yet affected any message."""
+        changed = copy.copy(self)
+        policies = self.policies | {(step.arguments["route"], step.arguments["name"]): step.arguments["body"]}
+        changed.policies = {key: body for key, body in policies.items() if body}
+        return changed
+
     def values(self, queue: Queue, key: str) -> list:
         """The values of a key in the operator policy, the policy and the arguments, in this order."""
         sources = (self.policy_of(queue, "operator-policies"), self.policy_of(queue, "policies"), queue.keys)
@@ -149,15 +158,14 @@ class State:
             case "queue.declare":
                 keys = {key.removeprefix("x-"): value for key, value in arguments["arguments"].items()}
                 owner = connection_of(step.client) if arguments.get("exclusive") else None
-                self.queues.setdefault(arguments["queue"], Queue(arguments["queue"], keys["queue-type"], keys, owner))
+                queue = Queue(arguments["queue"], keys["queue-type"], keys, owner, arguments.get("auto_delete", False))
+                self.queues.setdefault(queue.name, queue)
             case "exchange.declare" if not arguments.get("auto_delete") and not arguments.get("internal"):
                 self.exchanges.add(arguments["exchange"])
             case "exchange.delete":
                 self.exchanges.discard(arguments["exchange"])
             case "policy" if seen["reply"][0]["status"] < 300:
-                self.policies.pop((arguments["route"], arguments["name"]), None)
-                if arguments["body"]:
-                    self.policies[arguments["route"], arguments["name"]] = arguments["body"]
+                self.policies = self.with_policy(step).policies
             case "consume":
                 self.consumers[arguments["tag"]] = Consumer(
                     arguments["tag"], step.client, arguments.get("queue"), arguments["prefetch"], arguments.get("priority", 0),

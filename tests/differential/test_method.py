@@ -9,7 +9,7 @@ import unittest
 
 from tests.conformance.wire import Typed
 from tests.differential import guards
-from tests.differential.comparison import FAILURE, compare, normalize
+from tests.differential.comparison import FAILURE, compare, is_catalog_outage, normalize
 from tests.differential.examiner import Examiner
 from tests.differential.generator import CONFLICTS, FEATURES, Generator, generate
 from tests.differential.program import Program, Step
@@ -103,6 +103,11 @@ class Comparison(unittest.TestCase):
         self.assertEqual(self.signatures(new, repeated, after_fault=True), [])
         self.assertEqual(self.signatures(new, repeated), ["consumer: redelivered"])
         self.assertEqual(self.signatures(repeated, new, after_fault=True), ["consumer: redelivered"])
+
+    def test_only_an_outage_of_the_catalog_excuses_an_internal_error(self):
+        for text, is_excused in (("INTERNAL_ERROR - the catalog cannot be written: no response", True), ("INTERNAL_ERROR", False)):
+            (difference,) = compare({}, {"closed a": [normalize({"reply_code": 541, "reply_text": text})]})
+            self.assertEqual(is_catalog_outage(difference), is_excused)
 
     def test_a_missing_reply_of_both_brokers_is_no_agreement(self):
         self.assertTrue(compare({FAILURE: [{"error": "timeout"}]}, {FAILURE: [{"error": "timeout"}]}))
