@@ -11,7 +11,7 @@ use crate::marks::{Mark, Marks};
 use crate::notes::Note;
 use crate::ranges::RangeSet;
 use crate::record::{self, Entry, Record};
-use crate::types::{Epoch, Index, Offset, Position};
+use crate::types::{Epoch, Index, Offset, Position, is_ahead};
 
 /// An entry that is not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -105,6 +105,8 @@ pub(crate) struct Log {
     next_offset: Offset,
     /// The latest time of an entry.
     time: u64,
+    /// The time of the entry that was appended last. Checkpoints lack it, so it restarts at `time`.
+    last_time: u64,
     /// Bytes of all entries up to the last one, and up to the last applied one. They are counted
     /// from an arbitrary point, so only differences are meaningful.
     bytes: u64,
@@ -142,6 +144,7 @@ impl Log {
             last,
             next_offset,
             time,
+            last_time: time,
             bytes,
             applied_bytes,
             history,
@@ -185,9 +188,16 @@ impl Log {
         self.next_offset
     }
 
-    /// The latest time of any entry that the log has ever had. Later entries are never earlier.
+    /// The latest time of any entry that the log has ever had. After a clock error, it may be in the future.
     pub(crate) fn time(&self) -> u64 {
         self.time
+    }
+
+    /// The time for an entry that is appended at this reading of the wall clock. Clocks that agree never set it back,
+    /// and a corrected clock does so immediately (§6.12). Only the last entry counts: with [`Self::time`], it would
+    /// jump ahead again when the wall clock approaches the error.
+    pub(crate) fn next_time(&self, wall: u64) -> u64 {
+        if is_ahead(self.last_time, wall) { wall } else { wall.max(self.last_time) }
     }
 
     /// Bytes of the entries up to the last one applied.
@@ -285,6 +295,7 @@ impl Log {
         }
         self.last = entry.position;
         self.time = self.time.max(entry.time);
+        self.last_time = entry.time;
         let is_counted = self.is_included(entry.position.index);
         if entry.messages > 0 && !is_counted {
             // Use the entry's own time, because the log's may come from a truncated entry.
@@ -301,7 +312,7 @@ impl Log {
 
     /// Appends a placeholder for an entry of which only the position is known (§5.4).
     pub(crate) fn push_missing(&mut self, position: Position) {
-        let (first_offset, time) = (self.next_offset, self.time);
+        let (first_offset, time) = (self.next_offset, self.last_time);
         let (committed, records) = (Index(0), Vec::new());
         let entry = Entry { position, first_offset, time, messages: 0, expiring: false, committed, records };
         self.push(entry, Bytes::new());
@@ -408,8 +419,18 @@ impl Log {
     /// The log in parts, beginning with the part that holds the offset. For each part: its first
     /// offset, the bytes of log from there to the end, and the time of its first entry.
     pub(crate) fn parts(&self, from: Offset) -> impl Iterator<Item = (Offset, u64, u64)> {
-        let first = self.marks.marks.partition_point(|mark| mark.offset <= from).saturating_sub(1);
-        self.marks.marks.range(first..).map(|mark| (mark.offset, self.bytes - mark.bytes, mark.time))
+        self.marks.marks.range(self.part_of(from)..).map(|mark| (mark.offset, self.bytes - mark.bytes, mark.time))
+    }
+
+    /// Like [`Self::parts`], but with the times of [`Marks::dates`].
+    pub(crate) fn dated_parts(&self, from: Offset, wall: u64) -> impl Iterator<Item = (Offset, u64, u64)> {
+        let dates = self.marks.dates(self.part_of(from), wall);
+        self.parts(from).zip(dates).map(|((offset, bytes, _), time)| (offset, bytes, time))
+    }
+
+    /// The number of the mark that begins the part with this offset.
+    fn part_of(&self, offset: Offset) -> usize {
+        self.marks.marks.partition_point(|mark| mark.offset <= offset).saturating_sub(1)
     }
 
     /// Approximately how many bytes of applied entries the log holds.
@@ -475,8 +496,10 @@ impl Log {
     }
 
     /// A range of entries that contains the last one earlier than this time, if there is one.
-    pub(crate) fn around_time(&self, time: u64) -> Range<Index> {
-        self.between(self.marks.marks.partition_point(|mark| mark.time < time))
+    pub(crate) fn around_time(&self, time: u64, wall: u64) -> Range<Index> {
+        // A reader that asks for a future time may have the better clock, so no timestamp counts as wrong.
+        let wall = if is_ahead(time, wall) { u64::MAX } else { wall };
+        self.between(self.marks.dates(0, wall).take_while(|date| *date < time).count())
     }
 
     /// The entries from the mark before the nth one up to the nth mark (exclusive).

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::types::{Index, Offset};
+use crate::types::{Index, Offset, is_ahead};
 
 /// The maximum number of marks. When there are more, every other one is dropped.
 pub(crate) const MAX_MARKS: usize = 2048;
@@ -24,7 +24,8 @@ pub(crate) struct Mark {
     pub(crate) time: u64,
 }
 
-/// A sparse map from offsets, bytes and times to entries, ascending in each of them.
+/// A sparse map from offsets, bytes and times to entries, ascending in each of them. Only a clock error sets the
+/// times back (§6.12).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Marks {
     pub(crate) marks: VecDeque<Mark>,
@@ -39,13 +40,9 @@ impl Default for Marks {
 }
 
 impl Marks {
-    pub(crate) fn push(&mut self, mut mark: Mark) {
-        if let Some(last) = self.marks.back() {
-            if mark.index.0 < last.index.0 + self.stride {
-                return;
-            }
-            // Entry times never decrease, unless a peer is faulty.
-            mark.time = mark.time.max(last.time);
+    pub(crate) fn push(&mut self, mark: Mark) {
+        if self.marks.back().is_some_and(|last| mark.index.0 < last.index.0 + self.stride) {
+            return;
         }
         self.marks.push_back(mark);
         if self.marks.len() > MAX_MARKS {
@@ -62,6 +59,22 @@ impl Marks {
         while self.marks.back().is_some_and(|mark| mark.index >= from) {
             self.marks.pop_back();
         }
+    }
+
+    /// Ascending times for the marks from the nth on, which overstate no age at this reading of the wall clock.
+    ///
+    /// A mark from the future is at least as old as the next one that is not, so it gets that time. The marks themselves
+    /// keep their times, because it may be the wall clock that is wrong.
+    pub(crate) fn dates(&self, nth: usize, wall: u64) -> impl Iterator<Item = u64> {
+        let (mut date, mut credible) = (0, nth);
+        self.marks.range(nth..).zip(nth..).map(move |(mark, nth)| {
+            credible = credible.max(nth);
+            while self.marks.get(credible).is_some_and(|mark| is_ahead(mark.time, wall)) {
+                credible += 1;
+            }
+            date = self.marks.get(credible).unwrap_or(mark).time.max(date);
+            date
+        })
     }
 
     /// The last mark at or before the offset.
@@ -106,8 +119,10 @@ impl Marks {
             out.put_varint(mark.offset.0 - before.offset.0);
             out.put_varint(mark.index.0 - before.index.0);
             out.put_varint(mark.bytes - before.bytes);
-            out.put_varint(mark.time - before.time);
-            before = *mark;
+            // The format has only ascending times. A later one merely keeps messages for longer.
+            let time = mark.time.max(before.time);
+            out.put_varint(time - before.time);
+            before = Mark { time, ..*mark };
         }
     }
 
@@ -125,5 +140,45 @@ impl Marks {
             marks.marks.push_back(at);
         }
         Ok(marks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    fn marks(hours: &[u64]) -> Marks {
+        let mut marks = Marks::default();
+        for (nth, hour) in (1..).zip(hours) {
+            marks.push(Mark { offset: Offset(nth), index: Index(nth), bytes: nth, time: hour * HOUR });
+        }
+        marks
+    }
+
+    fn hours(marks: &Marks, nth: usize, now: u64) -> Vec<u64> {
+        marks.dates(nth, now * HOUR).map(|date| date / HOUR).collect()
+    }
+
+    #[test]
+    fn marks_from_the_future_are_as_old_as_the_next_one() {
+        let marks = marks(&[1, 90, 91, 3, 4, 92]);
+        assert_eq!(hours(&marks, 0, 5), [1, 3, 3, 3, 4, 92]);
+        assert_eq!(hours(&marks, 2, 5), [3, 3, 4, 92]);
+    }
+
+    #[test]
+    fn a_clock_that_was_behind_ages_no_earlier_mark() {
+        let marks = marks(&[50, 51, 2, 3]);
+        assert_eq!(hours(&marks, 0, 3), [2, 2, 2, 3], "during the error");
+        assert_eq!(hours(&marks, 0, 53), [50, 51, 51, 51], "after its correction");
+    }
+
+    #[test]
+    fn a_checkpoint_has_ascending_times() {
+        let mut out = BytesMut::new();
+        marks(&[1, 90, 3, 91]).encode(&mut out);
+        assert_eq!(Marks::decode(&mut Reader::new(&out)).ok(), Some(marks(&[1, 90, 90, 91])));
     }
 }

@@ -18,7 +18,7 @@ use crate::record::{self, Entry, Record};
 use crate::recovery::Recovery;
 use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
-use crate::types::{Assignment, Boot, Clock, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
+use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
 /// An idle or short queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint
 /// leaves a range tombstone in the store, so a slow queue must not take one per message.
@@ -102,9 +102,9 @@ impl ReplicaState {
         }
     }
 
-    /// The queue's time at the current event, in milliseconds since 1970.
+    /// The time of an entry that is appended at the current event, in milliseconds since 1970.
     pub(crate) fn time(&self) -> u64 {
-        Clock { wall: self.wall, ..Clock::default() }.after(self.log.time())
+        self.log.next_time(self.wall)
     }
 
     /// Whether these entries of the leader may lack the tombstone of a record that this log still has (§4.14 †). The

@@ -103,16 +103,17 @@ impl SavedState {
     }
 
     /// The proposals that give a standby site's copy exactly this state. `copy` is its committed state, and `max_keys`
-    /// the maximum number of keys under its rules.
+    /// the maximum number of keys under its rules. `wall` is the wall clock in milliseconds since 1970.
     #[must_use]
-    pub fn replace(self, copy: &QueueState, max_keys: u32) -> Vec<Proposal> {
+    pub fn replace(self, copy: &QueueState, max_keys: u32, wall: u64) -> Vec<Proposal> {
         let Self { messages: mut own, keys: own_keys, .. } = Self::of(copy);
         let mut changed: Vec<_> =
             self.messages.into_iter().filter(|(offset, state)| own.remove(offset).as_ref() != Some(state)).collect();
         changed.extend(own.into_keys().map(|offset| (offset, MessageState::default())));
         // Removals come first, so that they make room.
         let removed = own_keys.iter().filter(|(key, _)| self.keys.until(*key) == 0).map(|(key, _)| (key, 0));
-        let is_new = |&(key, until): &(_, u64)| until > copy.time() && own_keys.until(key) != until;
+        let expired = copy.time().min(wall);
+        let is_new = |&(key, until): &(_, u64)| until > expired && own_keys.until(key) != until;
         let keys: Vec<_> = removed.chain(self.keys.iter().filter(is_new)).collect();
         // The rules may lag behind those of the active site.
         let max_keys = max_keys.max(self.keys.len().try_into().unwrap_or(u32::MAX));
@@ -163,16 +164,30 @@ mod tests {
             Record::Keys { keys: vec![(6, 600), (7, 999)], max_keys: 9 },
         ];
         apply(&mut copy, 6, outdated);
-        let records = SavedState::of(&original).replace(&copy, 0).into_iter().filter_map(|proposal| match proposal {
-            Proposal::Note(note) => Some(Record::Note(note)),
-            Proposal::Keys { keys, max_keys } => Some(Record::Keys { keys, max_keys }),
-            _ => None,
-        });
+        let records =
+            SavedState::of(&original).replace(&copy, 0, 100).into_iter().filter_map(|proposal| match proposal {
+                Proposal::Note(note) => Some(Record::Note(note)),
+                Proposal::Keys { keys, max_keys } => Some(Record::Keys { keys, max_keys }),
+                _ => None,
+            });
         apply(&mut copy, 0, records.collect());
         assert_eq!(SavedState::of(&copy), SavedState::of(&original));
         assert_eq!(copy.notes().unwrap().moved_back(), [(2, 6), (1, 6)]);
         assert_eq!(SavedState::of(&copy).messages[&5].leaving, Some(REFUSED));
-        assert_eq!(SavedState::of(&original).replace(&copy, 0), []);
+        assert_eq!(SavedState::of(&original).replace(&copy, 0, 100), []);
+    }
+
+    #[test]
+    fn a_copy_whose_clock_was_ahead_gets_the_keys() {
+        let mut original = QueueState::default();
+        let keys = vec![(7, 90)];
+        let records = vec![Record::Keys { keys: keys.clone(), max_keys: 9 }];
+        let (position, first_offset, committed) = Default::default();
+        original
+            .apply(&Entry { position, first_offset, time: 10, messages: 0, expiring: false, committed, records }, None);
+        let mut copy = QueueState::default();
+        apply(&mut copy, 0, Vec::new());
+        assert_eq!(SavedState::of(&original).replace(&copy, 9, 10), [Proposal::Keys { keys, max_keys: 9 }]);
     }
 
     #[test]

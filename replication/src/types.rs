@@ -348,18 +348,17 @@ pub struct Clock {
     pub wall: u64,
 }
 
-/// How far a log's time may be ahead of the wall clock, in milliseconds. A later time is the result of a clock error.
+/// Two clocks agree if they differ by at most this many milliseconds (§6.12).
+pub const CLOCK_TOLERANCE: u64 = 5_000;
+
+/// How far the time of a deduplication key, a copied message or an archived checkpoint may be ahead of the wall clock
+/// before it is discarded, in milliseconds.
 pub const MAX_CLOCK_SKEW: u64 = 60_000;
 
-impl Clock {
-    /// The time of a queue whose log has this highest timestamp, in milliseconds since 1970. Small differences between
-    /// leaders never set it back. After a clock error it returns to the wall clock, or it would stand still for as
-    /// long as the error was large (§6.12).
-    #[must_use]
-    pub fn after(self, log_time: u64) -> u64 {
-        let was_wrong = log_time > self.wall.saturating_add(MAX_CLOCK_SKEW);
-        if was_wrong { self.wall } else { self.wall.max(log_time) }
-    }
+/// Whether the clock that stamped `time` contradicts the one that now reads `wall`. Both are milliseconds since 1970.
+#[must_use]
+pub const fn is_ahead(time: u64, wall: u64) -> bool {
+    time > wall.saturating_add(CLOCK_TOLERANCE)
 }
 
 /// A position in a log: the entry's epoch and index. `Position::default()` is

@@ -3,9 +3,13 @@
 import glob
 import shutil
 import subprocess
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import pika
+from tests.mqtt.brokers import MqttCluster, Scope
+from tests.mqtt.packets import V5
 from tests.support import amqp
 from tests.support.cluster import Cluster, Node, eventually, free_port, in_sync
 
@@ -43,6 +47,63 @@ def await_service(*nodes: Node) -> None:
 def fill(node: Node, queue: str, arguments: dict | None = None) -> None:
     node.declare(queue, arguments)
     node.publish("", queue, [queue] * 20, confirm=True)
+
+
+def set_clock_error(node: Node, seconds: int) -> None:
+    # A running node must never read an empty file.
+    (node.directory / "clock.new").write_text(f"{seconds:+}")
+    (node.directory / "clock.new").rename(node.directory / "clock")
+
+
+def run_with_clock_error(cluster: Cluster, node: Node, seconds: int) -> None:
+    set_clock_error(node, seconds)
+    library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
+    cluster.run(node, LD_PRELOAD=library, FAKETIME_TIMESTAMP_FILE=str(node.directory / "clock"), FAKETIME_CACHE_DURATION="1",
+                FAKETIME_DONT_FAKE_MONOTONIC="1")
+
+
+class CorrectedClock(unittest.TestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(MqttCluster(nodes=1))
+        [self.node] = self.cluster.nodes
+        self.restart()
+
+    def restart(self) -> None:
+        self.node.kill()
+        run_with_clock_error(self.cluster, self.node, 0)
+        await_service(self.node)
+
+    def stamp_error(self, exchange: str) -> int:
+        """Schedules a message. Returns by how many seconds its delay begins after its confirm, or before its publish if negative."""
+        with self.node.channel(confirm=True) as channel:
+            channel.exchange_declare(exchange, "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
+            before, name = time.time(), str(time.monotonic_ns())
+            channel.basic_publish(exchange, "", b"", pika.BasicProperties(message_id=name, headers={"x-delay": DAY * 1000}))
+            after = time.time()
+        scheduled = self.node.get(f"/api/exchanges/%2F/{exchange}/scheduled?count=1000")["messages"]
+        [stamp] = [message["due"] / 1000 - DAY for message in scheduled if message["id"] == name]
+        return round(stamp - min(max(stamp, before), after))
+
+    def test_later_messages_keep_their_delay_after_the_clock_was_ahead(self):
+        set_clock_error(self.node, 50)
+        eventually("ahead", lambda: self.stamp_error("used") > 40, interval=0.5)
+        set_clock_error(self.node, 0)
+        eventually("corrected", lambda: self.stamp_error(f"new-{time.monotonic_ns()}") == 0, interval=0.5)
+        self.assertEqual(self.stamp_error("used"), 0)
+        self.restart()
+        self.assertEqual(self.stamp_error("used"), 0)
+
+    def test_a_clock_that_falls_behind_does_not_age_messages(self):
+        set_clock_error(self.node, -30)
+        eventually("an alarm", lambda: "seconds behind" in self.node.attempt("status").stdout)
+        self.assertEqual(self.stamp_error("later"), 0)
+
+    def test_mqtt_messages_age_by_the_time_of_the_cluster(self):
+        set_clock_error(self.node, -DAY)
+        eventually("an alarm", lambda: "1 day behind" in self.node.attempt("status").stdout)
+        with Scope("clock", V5, self.cluster.ports()) as scope:
+            scope.connect().publish("state", b"on", retain=True, message_expiry=3_600)
+        self.assertEqual(self.node.attempt("mqtt", "get", "state").stdout, "on\n")
 
 
 class StaleEvidence(unittest.TestCase):
@@ -106,10 +167,7 @@ class StaleEvidence(unittest.TestCase):
         leader.apply(FIRST)
         fill(leader, "orders", {"x-message-ttl": 3_600_000})
         wrong.kill()
-        (clock := wrong.directory / "clock").write_text(f"+{30 * DAY}")
-        library = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
-        self.cluster.run(wrong, LD_PRELOAD=library, FAKETIME_TIMESTAMP_FILE=str(clock), FAKETIME_CACHE_DURATION="1",
-                         FAKETIME_DONT_FAKE_MONOTONIC="1")
+        run_with_clock_error(self.cluster, wrong, 30 * DAY)
         eventually("an alarm", lambda: "clock: 30 days ahead" in other.attempt("status").stdout)
         self.assertNotEqual(other.attempt("status", "--strict").returncode, 0)
         wrong.publish("", "orders", ["orders"], confirm=True)
@@ -118,8 +176,7 @@ class StaleEvidence(unittest.TestCase):
         eventually("led by the wrong clock", lambda: other.queue("orders")["leader"] == wrong.name)
         with other.channel() as channel:
             self.assertEqual(len(amqp.drain(channel, "orders")), 21)
-        clock.with_suffix(".new").write_text("+0")
-        clock.with_suffix(".new").rename(clock)
+        set_clock_error(wrong, 0)
         eventually("cleared", lambda: "clock" not in other.attempt("status").stdout)
 
     def test_a_queue_without_a_leader_is_neither_drained_nor_in_sync(self):

@@ -4,10 +4,10 @@
 //! prefers the earliest clock that is not provably wrong, and a clock is wrong if it is before a time that has passed.
 
 use warren_replication::plural;
-use warren_replication::types::MAX_CLOCK_SKEW;
+use warren_replication::types::CLOCK_TOLERANCE;
 
 /// Two clocks agree if they differ by at most this many microseconds.
-const TOLERANCE: u64 = 5_000_000;
+const TOLERANCE: u64 = CLOCK_TOLERANCE * 1_000;
 
 pub(super) const fn agree(one: i64, other: i64) -> bool {
     one.abs_diff(other) <= TOLERANCE
@@ -57,7 +57,7 @@ impl Poll {
     }
 
     fn is_plausible(&self, clock: i64) -> bool {
-        clock.saturating_add_unsigned(MAX_CLOCK_SKEW * 1_000) >= self.settled
+        clock.saturating_add_unsigned(TOLERANCE) >= self.settled
     }
 
     pub(super) fn verdict(&self) -> Verdict {
@@ -144,6 +144,14 @@ mod tests {
         }
         let few = poll(0, None, &[7], 5);
         assert_eq!((few.verdict(), few.alarm()), (Provisional(0), None));
+    }
+
+    /// The correction of such clocks would age the messages that were published meanwhile.
+    #[test]
+    fn a_step_back_of_less_than_a_minute_is_not_followed() {
+        const SECOND: i64 = 1_000_000;
+        assert_eq!(poll(-30 * SECOND, Some(0), &[-30 * SECOND], 3).verdict(), Held(0));
+        assert_eq!(poll(-4 * SECOND, Some(0), &[-4 * SECOND], 3).verdict(), Agreed(-4 * SECOND));
     }
 
     #[test]

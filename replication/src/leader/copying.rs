@@ -8,7 +8,7 @@ use super::Leader;
 use crate::record::{self, Edit};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Terms};
-use crate::types::{MAX_CLOCK_SKEW, Moment, Offset, Session};
+use crate::types::{MAX_CLOCK_SKEW, Moment, Offset, Session, is_ahead};
 
 /// The offset of a message in the original stream.
 fn offset_of(sender: &Sender) -> Option<u64> {
@@ -101,7 +101,10 @@ impl Leader {
             None => state.time(),
             Some(time) => {
                 let inherited = state.log.marks().marks.back().map_or(0, |mark| mark.time);
-                time.min(state.wall.saturating_add(MAX_CLOCK_SKEW)).max(inherited).max(self.message_time)
+                // A message that a wrong clock has stamped must not postdate the copies that follow it.
+                let credible = |earlier: u64| if is_ahead(earlier, state.wall) { state.wall } else { earlier };
+                let earliest = credible(inherited).max(credible(self.message_time));
+                time.min(state.wall.saturating_add(MAX_CLOCK_SKEW)).max(earliest)
             }
         };
         if offsets > 0 {

@@ -141,8 +141,8 @@ fn parts_keep_their_bytes_and_times_across_checkpoints_and_truncations() {
         [(Offset(30), 300, 1_000), (Offset(40), 200, 2_000), (Offset(50), 100, 2_000)]
     );
     assert_eq!((log.around(Offset(35)), log.around(Offset(500))), (Index(3)..Index(4), Index(5)..Index(6)));
-    assert_eq!(log.around_time(1_500), Index(3)..Index(4));
-    assert_eq!((log.around_time(0), log.around_time(9_999)), (Index(1)..Index(1), Index(5)..Index(6)));
+    assert_eq!(log.around_time(1_500, 2_000), Index(3)..Index(4));
+    assert_eq!((log.around_time(0, 2_000), log.around_time(9_999, 2_000)), (Index(1)..Index(1), Index(5)..Index(6)));
     for _ in 0..3 {
         log.pop();
     }

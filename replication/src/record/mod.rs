@@ -79,7 +79,7 @@ pub struct Entry {
     /// The offset of its first message, or the queue's next offset if it has none.
     pub first_offset: Offset,
     /// When the leader appended the entry, in milliseconds since 1970 by its wall clock. It is
-    /// never earlier than the time of the entry before.
+    /// earlier than that of the entry before only after a clock error (§6.12), or for copied messages.
     pub time: u64,
     /// How many messages it holds. A batch counts for all of its messages.
     pub messages: u32,
@@ -132,7 +132,7 @@ impl Entry {
         matches!(self.records.first(), Some(Record::EpochStart { unclean: true, .. }))
     }
 
-    /// An upper bound for the timestamps of all messages up to this entry (§3). It never decreases along a log.
+    /// An upper bound for the timestamps of all messages up to this entry (§3). Only a clock error sets it back.
     #[must_use]
     pub fn max_timestamp(&self) -> u64 {
         let noted = self.records.iter().rev().find_map(|record| match record {

@@ -100,7 +100,7 @@ impl Replica {
         let needed = self.archive().and_then(|it| it.checkpoint).map_or(needed, |last| needed.max(last.needed));
         // An earlier leader may have left out settled entries that this replica still has.
         let needed = self.archive().map_or(needed, |archive| needed.max(archive.base().next()));
-        let taken = ArchivedCheckpoint { at: state.applied(), time: clock.after(log.time()), needed };
+        let taken = ArchivedCheckpoint { at: state.applied(), time: log.next_time(clock.wall), needed };
         self.may_archive().then(|| (taken, checkpoint::encode(self.state.queue, log, state)))
     }
 

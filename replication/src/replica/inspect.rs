@@ -221,6 +221,12 @@ impl Replica {
         self.state.log.parts(from)
     }
 
+    /// Like [`Self::parts`], but with ascending times that overstate no age, whatever clock errors the log has recorded
+    /// (§6.12). `wall` is the wall clock in milliseconds since 1970.
+    pub fn dated_parts(&self, from: Offset, wall: u64) -> impl Iterator<Item = (Offset, u64, u64)> {
+        self.state.log.dated_parts(from, wall)
+    }
+
     /// A range of entries that contains the one with this offset, if it is in the log.
     #[must_use]
     pub fn around(&self, offset: Offset) -> Range<Index> {
@@ -228,10 +234,10 @@ impl Replica {
     }
 
     /// A range of entries that contains the last one earlier than this time (milliseconds since
-    /// 1970), if there is one. No entry after the range is earlier.
+    /// 1970), if there is one. No entry after the range is earlier. Times are those of [`Self::dated_parts`].
     #[must_use]
-    pub fn around_time(&self, time: u64) -> Range<Index> {
-        self.readable(self.state.log.around_time(time))
+    pub fn around_time(&self, time: u64, wall: u64) -> Range<Index> {
+        self.readable(self.state.log.around_time(time, wall))
     }
 
     fn readable(&self, entries: Range<Index>) -> Range<Index> {

@@ -117,7 +117,7 @@ impl Update {
             copies::propose_run((me, source, None), run, rules, log);
         }
         if let Some(saved) = saved.filter(|_| rules.supports(Capability::SavedState)) {
-            for proposal in saved.replace(log.queue_state(), dedup_keys::max_keys(rules)) {
+            for proposal in saved.replace(log.queue_state(), dedup_keys::max_keys(rules), log.clock.wall) {
                 log.propose(proposal);
             }
         }

@@ -125,7 +125,7 @@ impl Handler for MqttServer {
     }
 }
 
-/// The wall clock in milliseconds since 1970, against which messages expire.
+/// The cluster's time in milliseconds since 1970, against which messages expire. The node's own clock may be wrong.
 fn now_millis() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as u64)
+    warren_broker::clock::wall()
 }

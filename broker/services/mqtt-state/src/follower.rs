@@ -177,7 +177,7 @@ impl Follower {
                 return None;
             };
             if lineage != self.owner.lineage {
-                self.imported_at.fetch_max(stored.time, SeqCst);
+                self.imported_at.store(stored.time, SeqCst);
             }
             Some((stored.offset.0, stored.time, record))
         };

@@ -17,6 +17,7 @@ use tracing::{debug, info};
 use warren_client_layer::streams::{Offset, QueueId};
 use warren_membership::clock;
 use warren_message::Producer;
+use warren_replication::types::is_ahead;
 
 use crate::error::StateError;
 use crate::follower::Follower;
@@ -173,7 +174,8 @@ impl<'a> Term<'a> {
     }
 
     fn may_act(self) -> bool {
-        let is_importing = clock::wall() < self.follower.imported_at.load(SeqCst).saturating_add(IMPORT_PAUSE);
+        let (now, imported_at) = (clock::wall(), self.follower.imported_at.load(SeqCst));
+        let is_importing = now < imported_at.saturating_add(IMPORT_PAUSE) && !is_ahead(imported_at, now);
         // The lease is read first: it is renewed only after the catalog is up to date.
         let has_lease = self.follower.node.broker.expired_lease().is_none();
         has_lease && self.follower.leader_epoch() == Some(self.epoch) && !is_importing

@@ -143,7 +143,7 @@ impl Cleaner {
         let size = |from: Offset| replica.parts(from).next().map_or(0, |(_, bytes, _)| bytes);
         let is_dirty = stable > self.clean.end.max(first);
         let newest = clock.wall.saturating_sub(rules.min_lag);
-        let mut parts = replica.parts(self.clean.end.max(first));
+        let mut parts = replica.dated_parts(self.clean.end.max(first), clock.wall);
         let exempt =
             parts.find(|(offset, _, time)| *offset >= stable || *time > newest).map_or(0, |(_, bytes, _)| bytes);
         let unclean = size(self.clean.end.max(first));
@@ -175,7 +175,9 @@ impl Cleaner {
             // back older records.
             (self.expired, self.clean) = (expired, Clean::default());
         }
-        let pass = Pass::new(self.clean, self.expired, newest, self.compacts_batches, replica);
+        let old_parts = replica.dated_parts(first, clock.wall).take_while(|(.., time)| *time <= newest);
+        let aged = old_parts.last().map_or(Offset(0), |(offset, ..)| offset);
+        let pass = Pass::new(self.clean, self.expired, (newest, aged), self.compacts_batches, replica);
         self.pass = Some((Arc::new(pass.into()), taken));
         self.due = None;
     }

@@ -47,6 +47,8 @@ pub(super) struct Pass {
     /// Keys are collected up to this entry, and from entries of this time at the latest.
     last: Index,
     newest: u64,
+    /// The messages before this offset are old enough, even if a wrong clock has stamped them (§6.12).
+    aged: Offset,
     /// Set once the keys are collected: the first entry to rewrite.
     rewrites_from: Option<Index>,
     has_rewritten: bool,
@@ -93,13 +95,20 @@ fn aborted_in(entries: &[Bytes], state: &QueueState) -> BTreeSet<Offset> {
 }
 
 impl Pass {
-    pub(super) fn new(clean: Clean, expired: Offset, newest: u64, compacts_batches: bool, replica: &Replica) -> Self {
+    pub(super) fn new(
+        clean: Clean,
+        expired: Offset,
+        (newest, aged): (u64, Offset),
+        compacts_batches: bool,
+        replica: &Replica,
+    ) -> Self {
         Self {
             next: clean.last.index.next().max(replica.locate(bounds(replica.queue_state()).first)),
             // A record may supersede another only if it survives a crash, and a restore from the archive has it.
             last: replica.commit().min(replica.durable()).min(replica.rewrite_limit()),
             from: clean.end,
             newest,
+            aged,
             rewrites_from: None,
             has_rewritten: false,
             offsets: FxHashMap::default(),
@@ -174,7 +183,7 @@ impl Pass {
             is_complete = self.outcome.is_full
                 || position.index > self.last
                 || end > self.read.stable
-                || record::time(entry).ok()? > self.newest;
+                || (end > self.aged && record::time(entry).ok()? > self.newest);
             if is_complete {
                 break;
             }

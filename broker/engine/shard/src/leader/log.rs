@@ -29,9 +29,10 @@ impl Log<'_> {
         }
     }
 
-    /// The queue's time in milliseconds since 1970 (§3).
+    /// The time against which deadlines pass, in milliseconds since 1970. It ignores the log's timestamps, which a wrong
+    /// clock may have written (§6.12).
     pub(crate) fn time(&self) -> u64 {
-        self.clock.after(self.queue_state().time())
+        self.clock.wall
     }
 
     pub(crate) fn queue_state(&self) -> &QueueState {

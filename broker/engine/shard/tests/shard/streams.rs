@@ -2,6 +2,7 @@
 //! than memory.
 
 mod batches;
+mod clocks;
 mod copies;
 mod imports;
 mod offloaded;
@@ -35,6 +36,8 @@ struct Node {
     shard: Shard,
     rules: Arc<Rules>,
     now: Moment,
+    /// How far the wall clock is ahead, in milliseconds.
+    clock_error: i64,
     /// The entries that are not released yet, by index.
     log: BTreeMap<u64, Bytes>,
     published: u64,
@@ -54,6 +57,7 @@ impl Node {
             shard: Shard::new(ME, settings),
             rules: Arc::new(Rules { kind: Kind::Stream(rules.stream()), ..rules }),
             now: Moment(1_000 * SECOND),
+            clock_error: 0,
             log: BTreeMap::new(),
             published: 0,
             read: BTreeMap::new(),
@@ -69,6 +73,10 @@ impl Node {
         node
     }
 
+    fn wall(&self) -> u64 {
+        (self.now.0 / 1_000).saturating_add_signed(self.clock_error)
+    }
+
     fn elected(&self, epoch: u64) -> Input {
         Input::Queue(queue_info(ME, epoch, epoch, &self.rules))
     }
@@ -78,7 +86,7 @@ impl Node {
         while !inputs.is_empty() {
             self.now = self.now.plus_micros(1_000);
             let mut effects = Effects::default();
-            let clock = Clock { now: self.now, wall: self.now.0 / 1_000 };
+            let clock = Clock { now: self.now, wall: self.wall() };
             self.shard.turn(clock, std::mem::take(&mut inputs), &mut effects);
             let written = !effects.writes.is_empty();
             for (_, write) in effects.writes {
@@ -189,7 +197,7 @@ impl Node {
 
     fn status(&mut self) -> QueueStatus {
         let mut effects = Effects::default();
-        let clock = Clock { now: self.now, wall: self.now.0 / 1_000 };
+        let clock = Clock { now: self.now, wall: self.wall() };
         let queues = self.shard.queues();
         self.shard.turn(clock, [Input::Status { request: 0, queues }], &mut effects);
         effects.statuses[0].1[0].clone()

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use warren_bucket::keys::CheckpointKey;
 use warren_bucket::{Bucket, BucketError};
-use warren_replication::archive::{Replay, Run};
+use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
 use warren_replication::record::{Entry, Record};
 use warren_replication::types::{Index, QueueId};
@@ -70,6 +70,8 @@ impl<'a> Entries<'a> {
 #[derive(Default)]
 pub(super) struct Past {
     pub(super) replay: Replay,
+    /// The latest time of the replayed entries. That of the state may be from a clock error before its checkpoint.
+    time: u64,
     /// No earlier entry has a live message.
     pub(super) needed: Index,
     /// Set if later changes up to the requested time may be missing.
@@ -77,6 +79,25 @@ pub(super) struct Past {
     /// Whether consumer offsets from within the margin were left out.
     pub(super) has_earlier_positions: bool,
     pub(super) damage: Option<String>,
+}
+
+impl Past {
+    fn of_checkpoint(replay: Replay, checkpoint: ArchivedCheckpoint) -> Self {
+        let time = replay.state().time().min(checkpoint.time);
+        Self { replay, time, needed: checkpoint.needed, ..Self::default() }
+    }
+
+    /// Applies an entry that is not after the requested `time`.
+    fn apply(&mut self, mut entry: Entry, time: u64) {
+        // Copied messages keep their original times, so an entry may be later than it says.
+        self.time = self.time.max(entry.time);
+        if self.time > time.saturating_sub(CLOCK_MARGIN) {
+            let is_position = |record: &Record| matches!(record, Record::Note(Note::Position { .. }));
+            self.has_earlier_positions |= entry.records.iter().any(is_position);
+            entry.records.retain(|record| !is_position(record) && !matches!(record, Record::Settle { .. }));
+        }
+        self.replay.apply(&entry);
+    }
 }
 
 pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
@@ -87,21 +108,15 @@ pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head)
     let mut entries = Entries::new(bucket, queue, &head.runs, applied.next(), last);
     while let Some((index, entry)) = entries.next().await? {
         let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
-        let mut entry = Entry::decode(&entry).map_err(damaged)?;
+        let entry = Entry::decode(&entry).map_err(damaged)?;
         if entry.time > time {
             // An unclean election may have dropped entries from before the time.
-            let ends_at = entry.is_unclean_start().then(|| past.replay.state().time());
+            let ends_at = entry.is_unclean_start().then_some(past.time);
             return Ok(Past { ends_at, damage: entries.damage, ..past });
         }
-        // Copied messages keep their original times, so an entry may be later than it says.
-        if entry.time.max(past.replay.state().time()) > time.saturating_sub(CLOCK_MARGIN) {
-            let is_position = |record: &Record| matches!(record, Record::Note(Note::Position { .. }));
-            past.has_earlier_positions |= entry.records.iter().any(is_position);
-            entry.records.retain(|record| !is_position(record) && !matches!(record, Record::Settle { .. }));
-        }
-        past.replay.apply(&entry);
+        past.apply(entry, time);
     }
-    let end = past.replay.state().time().max(if last < head.end { 0 } else { complete_at });
+    let end = past.time.max(if last < head.end { 0 } else { complete_at });
     Ok(Past { ends_at: (end < time).then_some(end), damage: entries.damage, ..past })
 }
 
@@ -136,7 +151,7 @@ async fn start(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<P
     }
     if let Some(key) = after.first() {
         let past = load(bucket, key).await?;
-        if key.checkpoint.time.min(past.replay.state().time()) <= time {
+        if past.time <= time {
             return Ok(Past { damage: reason, ..past });
         }
         reason.get_or_insert_with(|| format!("its archive begins at {}", rfc3339(key.checkpoint.time)));
@@ -169,5 +184,30 @@ async fn checkpoints(
 async fn load(bucket: &Bucket, key: &CheckpointKey) -> Result<Past, BucketError> {
     let replay = Replay::new(key.queue, &bucket.get_checkpoint(key).await?);
     let replay = replay.map_err(|error| BucketError::Damaged(format!("{key} ({error})")))?;
-    Ok(Past { replay, needed: key.checkpoint.needed, ..Past::default() })
+    Ok(Past::of_checkpoint(replay, key.checkpoint))
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_replication::message::SettleReason;
+
+    use super::*;
+
+    fn entry(time: u64, messages: u32, records: Vec<Record>) -> Entry {
+        let (position, first_offset, committed) = Default::default();
+        Entry { position, first_offset, time, messages, expiring: false, committed, records }
+    }
+
+    #[test]
+    fn a_clock_error_before_the_checkpoint_does_not_bring_back_settled_messages() {
+        let mut replay = Replay::default();
+        replay.apply(&entry(86_400_000, 2, Vec::new()));
+        let (at, needed) = Default::default();
+        let mut past = Past::of_checkpoint(replay, ArchivedCheckpoint { at, time: 10_000, needed });
+        for (offset, time) in [(0, 20_000), (1, 29_000)] {
+            let settle = Record::Settle { reason: SettleReason::Acked, ranges: vec![(offset, offset)] };
+            past.apply(entry(time, 0, vec![settle]), 30_000);
+        }
+        assert_eq!((past.replay.state().live().first(), past.time), (Some(1), 29_000));
+    }
 }

@@ -61,11 +61,12 @@ impl Leader {
                 settings.codec,
             );
             retirement.arrived(first);
-            shared.statistics.arrivals.stored(first, state.time(), || state.live().first().unwrap_or(first));
+            let time = state.time().min(cluster.wall);
+            shared.statistics.arrivals.stored(first, time, || state.live().first().unwrap_or(first));
         }
         shared.queue.set_watermark(committed.watermark.0);
         retirement.settled(committed.settled, shared, state, budget);
-        retirement.returned(committed.returned, shared, cluster.clock().after(state.time()));
+        retirement.returned(committed.returned, shared, cluster.wall);
         committed
             .reserved
             .into_iter()

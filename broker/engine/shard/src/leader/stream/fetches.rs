@@ -49,6 +49,8 @@ pub(super) struct Source<'a> {
     pub(super) settings: &'a Settings,
     /// Whether the cache has room for pages that no fetch has asked for yet.
     pub(super) may_read_ahead: bool,
+    /// The wall clock, in milliseconds since 1970.
+    pub(super) wall: u64,
 }
 
 /// Entry nodes send each fetch once per link, which bounds them.
@@ -169,7 +171,7 @@ impl Open {
             (None, Start::Offset(next)) => return Step::Answer(Fetched { next, bounds, ..Fetched::default() }),
             (None, Start::Timestamp(time)) if time > bounds.max_timestamp => bounds.end.0,
             (None, Start::Timestamp(time)) => return Step::Search(Target::Timestamp(time)),
-            (None, Start::Appended(time)) => return Step::Search(Target::Appended(time)),
+            (None, Start::Appended(time)) => return Step::Search(Target::Appended { time, wall: source.wall }),
             (None, Start::Change(known)) if known == bounds.version() && now < self.deadline => return Step::Wait,
             (None, Start::Change(_)) => {
                 return Step::Answer(Fetched { next: Offset(limit), bounds, ..Fetched::default() });

@@ -245,11 +245,11 @@ impl Stream {
                 self.detach(|process| process == from);
                 self.subscribers.claimed(from);
                 for spec in &consumers {
-                    self.attach(spec, replica);
+                    self.attach(spec, replica, log.clock.wall);
                 }
             }
             ToLeader::Consume { spec } => {
-                self.attach(&spec, replica);
+                self.attach(&spec, replica, log.clock.wall);
                 let message = ToEntry::Consuming { consumer: spec.key, outcome: ConsumeOutcome::Attached };
                 self.common.outboxes.to(from).consuming.push(message);
             }
@@ -290,7 +290,7 @@ impl Stream {
     }
 
     /// Attaches a new reader, or one that resumes at the position that its entry node has kept.
-    fn attach(&mut self, spec: &ConsumerSpec, replica: &Replica) {
+    fn attach(&mut self, spec: &ConsumerSpec, replica: &Replica, wall: u64) {
         if let Some(subscriber) = spec.subscriber() {
             return self.subscribers.join(spec.key, subscriber, spec.standing);
         }
@@ -307,7 +307,7 @@ impl Stream {
             ReadFrom::Last if first < end => Err(Target::Last(Last::batch(end))),
             ReadFrom::Last | ReadFrom::Next => Ok(end),
             ReadFrom::Offset(offset) => Ok(offset.0.max(first)),
-            ReadFrom::Time(time) => Err(Target::Appended(time)),
+            ReadFrom::Time(time) => Err(Target::Appended { time, wall }),
         };
         self.searches.forget(Searcher::Reader(spec.key));
         readers.attach(spec.key, next.ok(), spec.prefetch, unacked);

@@ -97,9 +97,9 @@ impl Expiry {
 }
 
 /// The parts of the log from `from` on that begin with a committed message.
-fn spans(replica: &Replica, from: u64) -> impl Iterator<Item = Span> {
+fn spans(replica: &Replica, from: u64, wall: u64) -> impl Iterator<Item = Span> {
     let end = replica.queue_state().next_offset();
-    let parts = replica.parts(Offset(from)).take_while(move |(first, ..)| *first < end);
+    let parts = replica.dated_parts(Offset(from), wall).take_while(move |(first, ..)| *first < end);
     parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time })
 }
 
@@ -130,7 +130,7 @@ impl Stream {
         let retention = Retention { max_bytes, ..self.retention };
         let excess = match self.rules.stream().retention == RetentionMode::Kafka {
             true => Some(self.excess_of_topic(retention, log.replica, cluster)),
-            false => retention.excess(cluster.wall, spans(log.replica, from)),
+            false => retention.excess(cluster.wall, spans(log.replica, from, cluster.wall)),
         };
         let Some(Excess { keep_from: keep, too_large }) = excess else { return };
         let from = from.max(self.kept_from);
@@ -146,9 +146,10 @@ impl Stream {
         let bounds = bounds(replica.queue_state());
         let by_size = retention.max_bytes.map_or(0, |limit| {
             // Uncommitted entries may still be lost, so they must not displace committed ones.
-            let uncommitted = spans(replica, 0).next().map_or(0, |all| all.bytes.saturating_sub(replica.log_bytes()));
+            let all = spans(replica, 0, cluster.wall).next();
+            let uncommitted = all.map_or(0, |all| all.bytes.saturating_sub(replica.log_bytes()));
             let committed = |span: Span| Span { bytes: span.bytes.saturating_sub(uncommitted), ..span };
-            keep_at_least(limit, spans(replica, bounds.first.0).map(committed), bounds.end.0)
+            keep_at_least(limit, spans(replica, bounds.first.0, cluster.wall).map(committed), bounds.end.0)
         });
         let by_age = retention.max_age.map_or(0, |max_age| {
             let (expiry, oldest) = (self.expiry.get_or_insert_default(), cluster.wall.saturating_sub(max_age));

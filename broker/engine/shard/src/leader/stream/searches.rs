@@ -40,7 +40,11 @@ pub(super) enum Searcher {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Offset(u64),
-    Appended(u64),
+    /// `wall` is the wall clock at the start of the search.
+    Appended {
+        time: u64,
+        wall: u64,
+    },
     Timestamp(u64),
     Last(Last),
 }
@@ -50,7 +54,7 @@ impl Target {
     fn is_from(self, entry: &Entry) -> bool {
         match self {
             Self::Offset(offset) | Self::Last(Last { from: offset, .. }) => entry.first_offset.0 <= offset,
-            Self::Appended(time) => entry.time < time,
+            Self::Appended { time, .. } => entry.time < time,
             Self::Timestamp(time) => entry.max_timestamp() < time,
         }
     }
@@ -59,7 +63,7 @@ impl Target {
     fn find(self, page: &Page, first: u64) -> Option<u64> {
         let is_wanted = |stored: &&Stored| match self {
             Self::Offset(_) | Self::Last(_) => true,
-            Self::Appended(time) => stored.time >= time,
+            Self::Appended { time, .. } => stored.time >= time,
             Self::Timestamp(time) => stored.timestamp() >= time,
         };
         if let Self::Offset(offset) = self {
@@ -118,7 +122,7 @@ impl Searches {
                 pages.entry_after(offset).map_or_else(|| replica.around(Offset(offset)), |index| index..index)
             }
             Target::Last(last) => replica.around(Offset(last.from)),
-            Target::Appended(time) => replica.around_time(time),
+            Target::Appended { time, wall } => replica.around_time(time, wall),
             Target::Timestamp(_) => replica.locate(bounds(replica.queue_state()).first)..replica.commit().next(),
         };
         self.waiting.push_back(Search { by, target, among, bytes });

@@ -64,8 +64,8 @@ impl Stream {
 
     pub(super) fn serve_fetches(&mut self, replica: &Replica, budget: &Budget, cluster: &Cluster) {
         let (pages, searches, settings) = (&mut self.pages, &mut self.searches, &cluster.settings);
-        let mut source =
-            Source { replica, pages, searches, settings, may_read_ahead: budget.used < settings.shard_cache / 2 };
+        let may_read_ahead = budget.used < settings.shard_cache / 2;
+        let mut source = Source { replica, pages, searches, settings, may_read_ahead, wall: cluster.wall };
         self.common.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.common.outboxes);
     }
 

@@ -80,6 +80,17 @@ fn a_stream_in_use_keeps_its_times_ascending_and_skips_no_further_than_needed() 
 }
 
 #[test]
+fn a_clock_error_does_not_postdate_later_copies() {
+    let mut node = Node::new(rules(), crate::settings());
+    node.clock_error = 86_400_000;
+    node.publish(1);
+    node.clock_error = 0;
+    let corrected = node.wall();
+    node.restore([saved(1, 5)], false);
+    assert!((corrected..=node.wall()).contains(&node.times()[1].1));
+}
+
+#[test]
 fn the_size_limit_removes_no_restored_message_until_the_stream_grows() {
     let mut node = Node::new(Rules { max_bytes: Some(1_000), ..rules() }, crate::settings());
     node.restore((0..50).map(|offset| saved(offset, offset)), false);

@@ -16,10 +16,6 @@ fn topic(max_age: Option<u64>, max_bytes: Option<u64>) -> Rules {
 }
 
 impl Node {
-    fn wall(&self) -> u64 {
-        self.now.0 / 1_000
-    }
-
     /// Publishes one entry with a message that has a producer's timestamp.
     fn publish_at(&mut self, timestamp: u64) {
         let envelope = Envelope { max_timestamp: Some(timestamp), ..Envelope::default() }.encode();
