@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use warren_amqp::uri::Uri;
 use warren_http_client::model::LinkRow;
 use warren_links::SHOVEL;
+use warren_replication::plural;
 
 use super::client::{Client, Target, text_or_file};
 use super::removal::Consent;
@@ -174,6 +175,7 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
         "failures",
         "last error",
     ];
+    let warnings: Vec<String> = rows.iter().filter_map(dropped).collect();
     let rows = rows.into_iter().map(|row| {
         let end = |prefix: &str| {
             let part = |key: &str| row.ends.get(&format!("{prefix}_{key}")).cloned();
@@ -205,7 +207,15 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
             error,
         ]
     });
-    output::table(header, rows)
+    output::table(header, rows)?;
+    warnings.iter().try_for_each(|warning| output::say(warning))
+}
+
+/// A warning about the messages that a shovel's destination has dropped, if there are any.
+fn dropped(link: &LinkRow) -> Option<String> {
+    let count = link.unroutable.as_deref()?.parse::<u64>().ok().filter(|count| *count > 0)?;
+    let messages = plural(count, "unroutable message");
+    Some(format!("{} in {}: the destination dropped {messages}", link.name, link.vhost))
 }
 
 /// A link's last error, with its age. That of a link that works again is marked as resolved.

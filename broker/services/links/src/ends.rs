@@ -139,6 +139,11 @@ pub(super) trait Target: Send {
     /// The next answer among the frames that were read.
     fn next(&mut self) -> Result<Option<Answer>, LinkError>;
 
+    /// How many messages [`Target::next`] has found dropped for lack of a route, since the last call.
+    fn take_unroutable(&mut self) -> u64 {
+        0
+    }
+
     fn close(self: Box<Self>) -> Closing;
 }
 

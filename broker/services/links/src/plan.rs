@@ -195,6 +195,13 @@ pub(super) fn offset(offset: u64) -> Value {
 }
 
 impl LinkPlan {
+    /// Whether the link learns of each message that its destination drops for lack of a route. An AMQP 1.0 destination
+    /// reports no outcome for a message that is sent settled.
+    #[must_use]
+    pub fn counts_unroutable(&self) -> bool {
+        self.key.kind == Kind::Shovel && (self.target.address.is_none() || self.ack == AckMode::OnConfirm)
+    }
+
     /// A standalone shovel that empties a queue into the queue of the same name at the target,
     /// which must exist.
     #[must_use]

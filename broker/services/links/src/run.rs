@@ -272,10 +272,21 @@ impl<'a> Run<'a> {
     }
 
     fn take_answers(&mut self) -> Result<(), LinkError> {
-        while let Some(answer) = self.target.next()? {
+        loop {
+            let answer = self.target.next();
+            // Returns may precede an error.
+            self.count_unroutable();
+            let Some(answer) = answer? else { return Ok(()) };
             self.flow.answered(answer.sequences, answer.taken);
         }
-        Ok(())
+    }
+
+    fn count_unroutable(&mut self) {
+        let messages = self.target.take_unroutable();
+        // A shovel that deletes itself takes its counters with it, so the first drop is also logged.
+        if messages > 0 && self.link.state.add_unroutable(messages) == 0 {
+            warn!(link = %self.link.plan.key, "the destination drops messages, because it routes them to no queue");
+        }
     }
 
     /// Requeues the messages that are not in flight, so that other consumers can receive them.

@@ -62,6 +62,7 @@ pub struct LinkState {
     moved: AtomicU64,
     bytes: AtomicU64,
     refused: AtomicU64,
+    unroutable: AtomicU64,
     unconfirmed: AtomicU64,
     ready: AtomicU64,
     /// The position at which to continue reading a stream.
@@ -103,6 +104,8 @@ pub struct Snapshot {
     pub bytes: u64,
     /// Messages that the target refused; they stay in the source.
     pub refused: u64,
+    /// Messages that the target dropped, because it routed them to no queue. `moved` includes them.
+    pub unroutable: u64,
     /// Messages taken from the source that have not reached the target yet.
     pub unconfirmed: u64,
     /// Messages that the target does not have yet, if known.
@@ -117,6 +120,7 @@ impl Default for LinkState {
             moved: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             refused: AtomicU64::new(0),
+            unroutable: AtomicU64::new(0),
             unconfirmed: AtomicU64::new(0),
             ready: AtomicU64::new(UNKNOWN),
             position: Mutex::new(None),
@@ -226,6 +230,11 @@ impl LinkState {
         self.refused.fetch_add(messages, Ordering::Relaxed);
     }
 
+    /// Returns the earlier count.
+    pub(super) fn add_unroutable(&self, messages: u64) -> u64 {
+        self.unroutable.fetch_add(messages, Ordering::Relaxed)
+    }
+
     /// Takes a periodic measurement. Returns whether any message moved since the last one.
     pub(super) fn measure(&self, unconfirmed: u64, ready: Option<u64>) -> bool {
         self.unconfirmed.store(unconfirmed, Ordering::Relaxed);
@@ -265,6 +274,7 @@ impl LinkState {
             moved: self.moved.load(Ordering::Relaxed),
             bytes: self.bytes.load(Ordering::Relaxed),
             refused: self.refused.load(Ordering::Relaxed),
+            unroutable: self.unroutable.load(Ordering::Relaxed),
             unconfirmed,
             lag: (ready != UNKNOWN).then(|| ready + unconfirmed),
             rate: status.rate,

@@ -10,6 +10,17 @@ use super::headers::Marks;
 use super::plan::{AckMode, Kind, LinkPlan, To};
 use super::{amqp10, endpoints, stored};
 
+/// The handling of a message that reaches no queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OnUnroutable {
+    /// The broker drops it without notice.
+    Ignore,
+    /// The broker returns it, and the link counts and drops it.
+    Count,
+    /// The broker returns it, and the run fails. The source keeps the message, and the link declares its queue again.
+    Fail,
+}
+
 /// The publishing end, connected.
 #[derive(Debug)]
 pub(super) struct Amqp091Target {
@@ -17,7 +28,9 @@ pub(super) struct Amqp091Target {
     /// Where messages are published; `None` keeps the message's own value.
     exchange: Option<ShortStr>,
     routing_key: Option<ShortStr>,
-    mandatory: bool,
+    on_unroutable: OnUnroutable,
+    /// The messages that were returned and dropped since [`Target::take_unroutable`].
+    unroutable: u64,
     /// The kind of the link, if it passes messages to this cluster in their stored form.
     stores: Option<Kind>,
     /// Why the broker accepts nothing for now: it is low on memory or disk.
@@ -32,15 +45,18 @@ impl Amqp091Target {
         let connector = if stores.is_some() { connector.bringing_origins() } else { connector.clone() };
         let confirms = plan.ack == AckMode::OnConfirm;
         let client = endpoints::open_target(&connector, uri, &name, to, confirms).await.map_err(LinkError::target)?;
-        let (exchange, routing_key, mandatory) = match to {
-            // Mandatory: if the queue is deleted, the message comes back instead of being lost,
-            // and the link declares the queue again.
-            To::Queue(queue) => (Some(ShortStr::EMPTY), Some(ShortStr::truncated(&queue.name)), confirms),
+        let (exchange, routing_key) = match to {
+            To::Queue(queue) => (Some(ShortStr::EMPTY), Some(ShortStr::truncated(&queue.name))),
             To::Exchange { name, key } => {
-                (name.as_deref().map(ShortStr::truncated), key.as_deref().map(ShortStr::truncated), false)
+                (name.as_deref().map(ShortStr::truncated), key.as_deref().map(ShortStr::truncated))
             }
         };
-        Ok(Self { client, exchange, routing_key, mandatory, stores, blocked: None })
+        let on_unroutable = match to {
+            To::Queue(_) if confirms => OnUnroutable::Fail,
+            _ if plan.counts_unroutable() => OnUnroutable::Count,
+            _ => OnUnroutable::Ignore,
+        };
+        Ok(Self { client, exchange, routing_key, on_unroutable, unroutable: 0, stores, blocked: None })
     }
 }
 
@@ -80,7 +96,7 @@ impl Target for Amqp091Target {
         let publish = basic::Publish {
             exchange: delivery.exchange.clone(),
             routing_key: delivery.routing_key.clone(),
-            mandatory: self.mandatory,
+            mandatory: self.on_unroutable != OnUnroutable::Ignore,
             ..Default::default()
         };
         let frame_max = self.client.frame_max();
@@ -99,6 +115,7 @@ impl Target for Amqp091Target {
                 Method::BasicNack(nack) => {
                     return Ok(Some(answer(nack.delivery_tag, nack.multiple, false)));
                 }
+                Method::BasicReturn(_) if self.on_unroutable == OnUnroutable::Count => self.unroutable += 1,
                 Method::BasicReturn(returned) => return Err(LinkError::Unroutable(returned.routing_key.to_string())),
                 Method::ConnectionBlocked(blocked) => self.blocked = Some(blocked.reason),
                 Method::ConnectionUnblocked(_) => self.blocked = None,
@@ -106,6 +123,10 @@ impl Target for Amqp091Target {
             }
         }
         Ok(None)
+    }
+
+    fn take_unroutable(&mut self) -> u64 {
+        std::mem::take(&mut self.unroutable)
     }
 
     fn close(self: Box<Self>) -> Closing {

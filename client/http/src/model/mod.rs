@@ -479,6 +479,11 @@ pub struct LinkRow {
     pub unconfirmed: u64,
     /// Messages that the target refused.
     pub refused: u64,
+    /// Messages that a shovel's destination dropped, because it routed them to no queue; `None` if the link cannot know.
+    /// `moved` includes them. The number is a string and never `null`, because earlier releases read unknown fields into
+    /// `ends`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unroutable: Option<String>,
     /// Runs that ended with an error.
     pub failures: u64,
     /// The error of the last failed run.

@@ -316,6 +316,13 @@ export default () => ({
           { name: 'Name', small: true, show: (row) => row.name },
           { name: 'Source', show: (row) => end(row, 'src') },
           { name: 'Destination', show: (row) => end(row, 'dest') },
+          {
+            name: 'Unroutable',
+            number: true,
+            small: true,
+            hint: 'Messages that the destination dropped, because it routed them to no queue',
+            show: (row) => number(row.unroutable && Number(row.unroutable)),
+          },
           ...STATUS,
           {
             name: '',

@@ -62,6 +62,7 @@ fn link(node: &str, plan: &LinkPlan, state: &Snapshot) -> LinkRow {
         lag: state.lag,
         unconfirmed: state.unconfirmed,
         refused: state.refused,
+        unroutable: plan.counts_unroutable().then(|| state.unroutable.to_string()),
         failures: state.failures,
         last_error: state.last_error.as_ref().map(|(error, _)| error.clone()),
         last_error_at: state.last_error.as_ref().map(|(_, at)| seconds(*at)),
