@@ -208,9 +208,12 @@ mod tests {
         assert_eq!(buf[..], [&process[..], &[5, 0, 0, 0xff, 0xff, 0xff, 0xff]].concat());
         assert_eq!(Reader::new(&buf).sender(), Ok(Sender::RemoteQueue(queue)));
         let process = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };
-        for (kind, encoded) in
-            [(SessionKind::Client, 4), (SessionKind::SiteLink, 1 << 62 | 4), (SessionKind::Restore, 3 << 61 | 4)]
-        {
+        for (kind, encoded) in [
+            (SessionKind::Client, 4),
+            (SessionKind::Move, 1 << 61 | 4),
+            (SessionKind::SiteLink, 1 << 62 | 4),
+            (SessionKind::Restore, 3 << 61 | 4),
+        ] {
             let session = Session { process, connection: 4, channel: 0, opened: 0, kind };
             buf.clear();
             buf.put_session(&session);

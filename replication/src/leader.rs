@@ -562,4 +562,8 @@ impl Leader {
     pub(crate) fn next_offset(&self, state: &ReplicaState) -> Offset {
         Offset(state.log.next_offset().0 + self.builder.offsets)
     }
+
+    pub(crate) fn unsealed_bytes(&self) -> u64 {
+        self.builder.bytes as u64
+    }
 }

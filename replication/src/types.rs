@@ -397,6 +397,9 @@ pub enum SessionKind {
     /// Messages from a backup or from the active site, each with its position there. Consumers may have had
     /// them before.
     Restore,
+    /// Messages that an operator moves from another queue. The leader refuses one whose arrival would remove a message,
+    /// and all that follow it in the same publish.
+    Move,
 }
 
 /// Consecutive publishes of a session that are committed.
@@ -468,6 +471,7 @@ impl Session {
     pub const fn encoded_connection(&self) -> u64 {
         let kind = match self.kind {
             SessionKind::Client => 0,
+            SessionKind::Move => 0b001,
             SessionKind::SiteLink => 0b010,
             SessionKind::Restore => 0b011,
         };
@@ -479,6 +483,7 @@ impl Session {
     pub const fn decode_connection(encoded: u64) -> (u64, SessionKind) {
         let number = encoded & ((1 << KIND_SHIFT) - 1);
         match encoded >> KIND_SHIFT {
+            0b001 => (number, SessionKind::Move),
             0b010 => (number, SessionKind::SiteLink),
             0b011 => (number, SessionKind::Restore),
             _ => (encoded, SessionKind::Client),

@@ -416,6 +416,7 @@ WARREN_ONLY = [
     put(f"{SCHEDULED}/$scheduled-message", {"delay": 80_000_000}, USE, refused_as=REFUSED_PUBLISH),
     delete(f"{SCHEDULED}/$cancelled-message", USE, needs=(schedule("$cancelled-message"),), refused_as=REFUSED_PUBLISH),
     post("queues/$vhost/$dead-letters/redrive", {"to": "$work-queue"}, USE, needs=(publish("$dead-letters"),)),
+    post("queues/$vhost/$dead-letters/move", {"to": "$work-queue"}, USE, needs=(publish("$dead-letters"),)),
     get("queues/$vhost/$queue/explain", OBSERVE),
     put("queues/$vhost/$scratch-queue/pause", None, USE, needs=(SCRATCH_QUEUE,)),
     delete("queues/$vhost/$scratch-queue/pause", USE, needs=(SCRATCH_QUEUE,)),

@@ -216,6 +216,43 @@ test('messages are browsed by page, state and selector, and chosen ones are move
   assert.deepEqual([await payloads('orders'), await payloads('held')], [bodies.slice(0, 20), bodies.slice(21)]);
 });
 
+test('a move and a redrive stop at the length limit of their destination, and report what remains', async () => {
+  await declare('stranded');
+  await declare('narrow', { 'x-max-length': 2 });
+  const bodies = ['0', '1', '2', '3', '4'];
+  for (const body of bodies) await publish('stranded', body);
+  await view(page, base(), 'queue/%2F/stranded');
+  for (const [opener, verb, summary] of [
+    ['Move messages…', 'Move messages', '2 messages moved to narrow'],
+    ['Redrive…', 'Redrive', '0 messages redriven'],
+  ]) {
+    await button(opener).click();
+    await dialog().getByLabel('Destination queue').fill('narrow');
+    await button(verb).click();
+    await dialog().getByText(summary).waitFor();
+    await dialog().getByText("3 messages not moved: queue 'narrow' has no room").waitFor();
+    await button('Cancel').click();
+    assert.deepEqual([await payloads('narrow'), await payloads('stranded')], [bodies.slice(0, 2), bodies.slice(2)]);
+  }
+});
+
+test('the list of shovels shows the messages that were unroutable', async () => {
+  await declare('unsorted');
+  const value = {
+    'src-uri': 'amqp:///',
+    'src-queue': 'unsorted',
+    'dest-uri': 'amqp:///',
+    'dest-exchange': 'amq.direct',
+  };
+  await cluster.api('PUT', 'parameters/shovel/%2F/sorter', { value });
+  for (const body of ['a', 'b']) await publish('unsorted', body);
+  await view(page, base(), 'links');
+  await page.getByRole('columnheader', { name: 'Unroutable' }).waitFor();
+  const cell = page.getByRole('row').filter({ hasText: 'sorter' }).locator('td.number').first();
+  await until('both are counted', async () => (await cell.innerText()) === '2');
+  await cluster.api('DELETE', 'parameters/shovel/%2F/sorter');
+});
+
 const policy = (name) => cluster.api('GET', `policies/%2F/${name}/settings`);
 
 async function apply() {

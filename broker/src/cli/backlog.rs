@@ -147,10 +147,12 @@ pub(super) fn remove(client: &Client, queue: &str, ids: &[String], to: Option<&s
     let (route, verb) = if to.is_some() { ("move", "moved") } else { ("delete", "deleted") };
     let mut all = MessagesRemoved::default();
     for ids in ids.chunks(PAGE) {
+        if all.stopped {
+            all.failed.extend(ids.iter().map(|id| (id.clone(), MessagesRemoved::STOPPED.to_owned())));
+            continue;
+        }
         let chosen = ChosenMessages { ids: ids.to_vec(), to: to.map(str::to_owned) };
-        let MessagesRemoved { done, failed } = client.post(&format!("{queue}/messages/{route}"), &chosen)?;
-        all.done.extend(done);
-        all.failed.extend(failed);
+        all.extend(client.post(&format!("{queue}/messages/{route}"), &chosen)?);
     }
     let code = if all.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(all, |all| {

@@ -186,6 +186,15 @@ impl Replica {
         }
     }
 
+    /// On a leader: the approximate bytes of the proposals that are not in an entry of the log yet.
+    #[must_use]
+    pub fn unsealed_bytes(&self) -> u64 {
+        match &self.role {
+            Role::Leader(leader) => leader.unsealed_bytes(),
+            Role::Mirror(_) => 0,
+        }
+    }
+
     /// On a leader: the named producers, including uncommitted changes.
     #[must_use]
     pub fn newest_producers(&self) -> Option<&Producers> {

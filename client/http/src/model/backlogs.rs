@@ -207,4 +207,19 @@ pub struct MessagesRemoved {
     pub done: Vec<String>,
     /// The other IDs, each with the reason.
     pub failed: BTreeMap<String, String>,
+    /// Whether a move has stopped at a batch that failed. Moving later messages now would change their order.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+}
+
+impl MessagesRemoved {
+    /// The reason for the messages that follow a failed batch.
+    pub const STOPPED: &str = "the move stopped at an earlier message";
+
+    /// Adds the result for further messages.
+    pub fn extend(&mut self, later: Self) {
+        self.done.extend(later.done);
+        self.failed.extend(later.failed);
+        self.stopped |= later.stopped;
+    }
 }

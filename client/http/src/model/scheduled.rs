@@ -50,13 +50,13 @@ pub struct RedriveOrder {
     pub count: Option<u64>,
 }
 
-/// The answer to it.
+/// The answer to it, and to `POST /api/queues/{vhost}/{name}/move`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedriveRow {
     /// Messages that were moved.
     pub moved: u64,
     /// Messages that stay, by reason.
     pub left: BTreeMap<String, u64>,
-    /// Messages that this request did not get to.
+    /// Messages that this request had no time for. After a failure it is 0, and `left` counts them.
     pub more: u64,
 }

@@ -52,7 +52,8 @@ pub(crate) fn key() -> impl Strategy<Value = ConsumerKey> {
 }
 
 pub(crate) fn session() -> impl Strategy<Value = Session> {
-    let kind = prop::sample::select(vec![SessionKind::Client, SessionKind::SiteLink, SessionKind::Restore]);
+    let kinds = vec![SessionKind::Client, SessionKind::SiteLink, SessionKind::Restore, SessionKind::Move];
+    let kind = prop::sample::select(kinds);
     (process(), 0..1u64 << 61, any::<u16>(), any::<u32>(), kind)
         .prop_map(|(process, connection, channel, opened, kind)| Session { process, connection, channel, opened, kind })
 }

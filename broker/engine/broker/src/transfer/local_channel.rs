@@ -1,4 +1,4 @@
-//! A channel for messages that the broker moves itself: events, exchange history, redrives and restores. It addresses
+//! A channel for messages that the broker moves itself: events, exchange history, moves and restores. It addresses
 //! queues by ID and checks no permissions, so client protocols use `warren-client-layer` instead. That layer's
 //! channels accept only names, which keeps clients from bypassing authorization.
 
@@ -7,14 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustc_hash::FxHashSet;
 use tokio::sync::mpsc;
-use warren_convert::Original;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::keys::Key;
-use warren_replication::message::SettleReason;
 use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
-use warren_shard::step::{Local, ToChannel};
+use warren_shard::step::{Local, Refusal, ToChannel};
 
 use crate::operations::Published;
 use crate::ports::Broker;
@@ -22,7 +20,7 @@ use crate::shard::batch::Batch;
 
 /// The first connection number of local channels. Client connections count up from 1 and never reach it.
 const FIRST_CONNECTION: u64 = 1 << 60;
-/// Separates the numbers of requests, consumers and gets in the same way.
+/// Separates the numbers of requests and consumers in the same way.
 const FIRST_REQUEST: u64 = 1 << 62;
 /// The channel number; each local connection has only one channel.
 const CHANNEL: u16 = 1;
@@ -30,7 +28,7 @@ const CHANNEL: u16 = 1;
 /// The last number assigned to a local connection or request in this process.
 static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
 
-/// An open channel. When it is dropped, its unsettled messages return to their queues.
+/// An open channel, which is closed when it is dropped.
 pub struct LocalChannel {
     broker: Arc<dyn Broker>,
     session: Session,
@@ -41,14 +39,26 @@ pub struct LocalChannel {
     sequence: u64,
 }
 
-/// A message that was taken from a queue and is neither settled nor returned yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Got {
-    /// Its queue or partition, and its offset there.
-    pub(crate) place: (QueueId, Offset),
-    /// The message after [`Original::take`], with its hidden headers.
-    pub(crate) message: Message,
-    pub(crate) original: Original,
+/// A queue's answer to a publish, from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Answer {
+    Confirmed,
+    /// The message is a schedule command that matched no delayed message.
+    Missed,
+    /// The leader has refused the message, so it is not stored.
+    Refused,
+    /// The queue was deleted, or has not answered in time and may still store the message.
+    Unconfirmed,
+}
+
+impl From<Answer> for Published {
+    fn from(answer: Answer) -> Self {
+        match answer {
+            Answer::Confirmed => Self::Confirmed,
+            Answer::Missed => Self::Returned,
+            Answer::Refused | Answer::Unconfirmed => Self::Rejected,
+        }
+    }
 }
 
 /// The error for a queue that was deleted before it answered.
@@ -70,7 +80,7 @@ impl LocalChannel {
         Self::of_kind(broker, SessionKind::Restore)
     }
 
-    fn of_kind(broker: Arc<dyn Broker>, kind: SessionKind) -> Self {
+    pub(super) fn of_kind(broker: Arc<dyn Broker>, kind: SessionKind) -> Self {
         let connection = FIRST_CONNECTION + next();
         let (to, events) = mpsc::unbounded_channel();
         broker.register(connection, to);
@@ -80,10 +90,15 @@ impl LocalChannel {
 
     /// Publishes messages, each to its own queues, and returns the outcome of each.
     pub async fn publish_each(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Published> {
+        self.publish(messages).await.into_iter().map(Published::from).collect()
+    }
+
+    /// Publishes messages, each to its own queues, and returns the worst answer to each.
+    pub(super) async fn publish(&mut self, messages: Vec<(Vec<QueueId>, Message)>) -> Vec<Answer> {
         let mut batch = Batch::default();
         let mut unconfirmed = FxHashSet::default();
         let mut sequences = Vec::with_capacity(messages.len());
-        let mut outcomes = vec![Published::Confirmed; messages.len()];
+        let mut outcomes = vec![Answer::Confirmed; messages.len()];
         for (queues, message) in messages {
             let sequence = self.sequence + 1;
             self.sequence += message.span();
@@ -98,7 +113,7 @@ impl LocalChannel {
         while !unconfirmed.is_empty() {
             // The event channel closes only when the node is stopping.
             let Some((queue, outcome, answered)) = self.next(publish_answer).await else {
-                return vec![Published::Rejected; outcomes.len()];
+                return vec![Answer::Unconfirmed; outcomes.len()];
             };
             for sequence in answered {
                 if unconfirmed.remove(&(queue, sequence))
@@ -143,34 +158,6 @@ impl LocalChannel {
         }
     }
 
-    /// Gets up to `max` messages from the queue, with pipelined requests.
-    ///
-    /// # Errors
-    /// The queue is gone.
-    pub(crate) async fn get_some(&mut self, queue: QueueId, max: usize) -> Result<Vec<Got>, Gone> {
-        let Session { process, connection, channel, .. } = self.session;
-        let numbers: Vec<u64> = (0..max).map(|_| FIRST_REQUEST | next()).collect();
-        self.queues.insert(queue);
-        let gets = numbers
-            .iter()
-            .map(|number| (queue, Local::Get(ConsumerKey { process, connection, channel, number: *number })));
-        self.broker.submit(gets.collect());
-        let mut got = Vec::new();
-        for _ in numbers {
-            let answer = self.next(|event| match event {
-                ToChannel::Got { queue, found, .. } => Some(Ok(found.clone().map(|(offset, _, mut message, _)| Got {
-                    place: (*queue, offset),
-                    original: Original::take(&mut message),
-                    message,
-                }))),
-                ToChannel::Gone { .. } => Some(Err(Gone)),
-                _ => None,
-            });
-            got.extend(answer.await.ok_or(Gone)??);
-        }
-        Ok(got)
-    }
-
     /// Reads at least one and at most `max` messages of a stream. Waits if there is none yet.
     ///
     /// # Errors
@@ -200,43 +187,6 @@ impl LocalChannel {
         let messages = answer.await.ok_or(Gone)?;
         self.broker.submit(vec![(stream, Local::Cancel(key))]);
         messages
-    }
-
-    /// Settles messages that this channel received. The settlement is committed when this returns.
-    ///
-    /// # Errors
-    /// The queue was deleted, and the messages with it.
-    pub(crate) async fn settle(
-        &mut self,
-        queue: QueueId,
-        places: Vec<(QueueId, Offset)>,
-        reason: SettleReason,
-    ) -> Result<(), Gone> {
-        self.submit_by_partition(places, |offsets| Local::Settle(offsets, reason));
-        self.wait_for(queue).await
-    }
-
-    /// Requeues messages that this channel received. They are back at their positions when this returns.
-    ///
-    /// # Errors
-    /// The queue was deleted, and the messages with it.
-    pub(crate) async fn give_back(&mut self, queue: QueueId, places: Vec<(QueueId, Offset)>) -> Result<(), Gone> {
-        self.submit_by_partition(places, Local::GiveBack);
-        self.wait_for(queue).await
-    }
-
-    fn submit_by_partition(&self, mut places: Vec<(QueueId, Offset)>, request: impl Fn(Vec<Offset>) -> Local) {
-        places.sort_by_key(|(partition, _)| *partition);
-        let runs = places.chunk_by(|(one, _), (other, _)| one == other);
-        self.broker
-            .submit(runs.map(|run| (run[0].0, request(run.iter().map(|(_, offset)| *offset).collect()))).collect());
-    }
-
-    /// Waits until the queue has processed everything that was sent to it before.
-    async fn wait_for(&mut self, queue: QueueId) -> Result<(), Gone> {
-        let request = FIRST_REQUEST | next();
-        let Session { connection, channel, .. } = self.session;
-        self.ask(queue, request, Local::Barrier { connection, channel, request }).await.map(drop)
     }
 
     async fn ask(&mut self, queue: QueueId, number: u64, message: Local) -> Result<ToChannel, Gone> {
@@ -276,11 +226,12 @@ impl Drop for LocalChannel {
 }
 
 /// The queue, the outcome and the sequence numbers of an event that answers publishes.
-pub(super) fn publish_answer(event: &ToChannel) -> Option<(QueueId, Published, impl Iterator<Item = u64> + use<>)> {
+pub(super) fn publish_answer(event: &ToChannel) -> Option<(QueueId, Answer, impl Iterator<Item = u64> + use<>)> {
     let (queue, outcome, ranges) = match event {
-        ToChannel::Refused(queue, ranges, _) => (queue, Published::Rejected, ranges.clone()),
-        ToChannel::Missed(queue, ranges) => (queue, Published::Returned, ranges.clone()),
-        ToChannel::Confirmed(queue, all) => (queue, Published::Confirmed, all.iter().map(Confirm::range).collect()),
+        ToChannel::Refused(queue, ranges, Refusal::Full) => (queue, Answer::Refused, ranges.clone()),
+        ToChannel::Refused(queue, ranges, Refusal::Unavailable) => (queue, Answer::Unconfirmed, ranges.clone()),
+        ToChannel::Missed(queue, ranges) => (queue, Answer::Missed, ranges.clone()),
+        ToChannel::Confirmed(queue, all) => (queue, Answer::Confirmed, all.iter().map(Confirm::range).collect()),
         _ => return None,
     };
     Some((*queue, outcome, ranges.into_iter().flat_map(|(first, last)| first..=last)))

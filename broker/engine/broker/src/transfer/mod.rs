@@ -12,20 +12,22 @@
 //! - `mover.rs`: the transfers in flight; `task.rs`: the task that drives the mover
 //! - `death.rs`: the headers of dead letters, and cycle detection
 //! - `notice.rs`: outcome notifications
-//! - `redrive.rs`: returns dead letters to their origin; `first_death.rs`: finds that origin
+//! - `copy.rs`: stores the messages of an operator's move in their targets
+//! - `redrive.rs`: restores a dead letter for its origin; `first_death.rs`: finds that origin
 //! - `history.rs`: the replay of recent-history exchanges
-//! - `local_channel.rs`: the channel of redrives, replays and the broker's own publishes
+//! - `local_channel.rs`: the channel of moves, replays and the broker's own publishes
 //!
 //! Memory is bounded: leaders limit the number of transfers in flight per queue, and these share their bodies with the
 //! log entries.
 
+pub mod copy;
 mod death;
 pub(crate) mod first_death;
 pub mod history;
 pub mod local_channel;
 mod mover;
 mod notice;
-pub mod redrive;
+mod redrive;
 mod task;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

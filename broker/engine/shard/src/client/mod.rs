@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Cause, Rules};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Moment, NodeId, Offset, QueueId};
+use warren_replication::types::{Moment, NodeId, Offset, QueueId, SessionKind};
 
 use crate::settings::Settings;
 use crate::step::{Refusal, ToChannel};
@@ -276,8 +276,8 @@ impl QueueClient {
         match message {
             ToEntry::Confirmed { session, confirms } => self.publishers.confirm(session, &confirms),
             ToEntry::Refused { session, ranges, .. } => {
-                let why =
-                    if rules.refuses_when_full() && !rules.standby { Refusal::Full } else { Refusal::Unavailable };
+                let needs_room = rules.refuses_when_full() || session.kind == SessionKind::Move;
+                let why = if needs_room && !rules.standby { Refusal::Full } else { Refusal::Unavailable };
                 self.publishers.refuse(session, &ranges, why, settings.codec);
             }
             ToEntry::Again { session, from } => {

@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, Message};
 use warren_queue_messages::ToLeader;
-use warren_replication::types::{Confirm, Moment, QueueId, Session};
+use warren_replication::types::{Confirm, Moment, QueueId, Session, SessionKind};
 
 use super::Replies;
 use super::inspection::Unanswered;
@@ -69,7 +69,8 @@ impl PublishingSession {
         let mut messages = Vec::new();
         let mut bytes = 0;
         for publish in self.pending.range(start..) {
-            if bytes >= settings.resend_bytes {
+            // A leader keeps the order of a move's messages only within one publish.
+            if bytes >= settings.resend_bytes && session.kind != SessionKind::Move {
                 let batch: Vec<(u64, Message)> = std::mem::take(&mut messages);
                 let last = batch.last().map_or(prev, |(sequence, message)| last_sequence(*sequence, message));
                 out.push(ToLeader::Publish { session, floor, prev, messages: batch });

@@ -5,6 +5,7 @@ pub(crate) mod copies;
 mod drains;
 mod exemption;
 mod log;
+mod moves;
 mod named;
 mod outbox;
 pub(crate) mod queue;

@@ -32,25 +32,32 @@ async function remove({ vhost, name }, ids, target) {
 /** "message 7-12", "3 messages". @param {Set<string>} ids */
 const described = (ids) => (ids.size === 1 ? `message ${[...ids][0]}` : count(ids.size, 'message'));
 
-/** @param {Queue} queue @param {Set<string>} ids */
-export async function moveChosen(queue, ids) {
+/**
+ * The field for the destination of a move, which suggests the other queues of the virtual host.
+ * @param {Queue} queue
+ * @returns {Promise<import('./dialog.js').Field>}
+ */
+export async function destinationField(queue) {
   const query = { columns: 'name', disable_stats: true, page: 1, page_size: SUGGESTED };
   const known = await get(path`queues/${queue.vhost}`, query).catch(() => ({ items: [] }));
+  return {
+    name: 'to',
+    label: 'Destination queue',
+    required: true,
+    options: known.items
+      .map((/** @type {any} */ row) => row.name)
+      .filter((/** @type {string} */ name) => name !== queue.name),
+    hint: 'An existing queue in the same virtual host.',
+  };
+}
+
+/** @param {Queue} queue @param {Set<string>} ids */
+export async function moveChosen(queue, ids) {
   const { size } = ids;
   dialog.ask({
     title: `Move ${described(ids)}`,
     about: h('p', null, `A message is removed from ${queue.name} once the destination queue has confirmed its copy.`),
-    fields: [
-      {
-        name: 'to',
-        label: 'Destination queue',
-        required: true,
-        options: known.items
-          .map((/** @type {any} */ row) => row.name)
-          .filter((/** @type {string} */ name) => name !== queue.name),
-        hint: 'An existing queue in the same virtual host.',
-      },
-    ],
+    fields: [await destinationField(queue)],
     verb: `Move ${plural(size, 'message')}`,
     done: ({ to }) => `${count(size, 'message')} moved to ${to}`,
     act: ({ to }) => remove(queue, ids, to),

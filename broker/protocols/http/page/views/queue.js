@@ -1,7 +1,7 @@
 // One queue: the diagnosis of its backlog, message counts, replicas, charts, groups, consumers, bindings and the
 // effective policy.
 
-import { ask, get, localUri, or, path } from '../lib/api.js';
+import { ask, get, or, path } from '../lib/api.js';
 import { bind, bindings, shownArguments } from '../lib/bindings.js';
 import { CLIENT, PROGRESS, consumerKey } from '../lib/consumers.js';
 import { diagnosis, pauseButton } from '../lib/diagnosis.js';
@@ -12,6 +12,7 @@ import { cluster } from '../lib/health.js';
 import { messages, samples } from '../lib/history.js';
 import { facts, table, tile } from '../lib/list.js';
 import { fetchFrom, publish } from '../lib/messages.js';
+import { moveAll, redrive } from '../lib/moves.js';
 import { partitionTable } from '../lib/partitions.js';
 import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
@@ -216,84 +217,13 @@ function actions(where, vhost, one) {
     h('button', { class: 'main', onclick: () => publish(vhost, 'amq.default', name) }, 'Publish message…'),
     one.type !== 'stream' && h('a', { class: 'button', href: to(['messages', vhost, name]) }, 'Browse messages'),
     one.type !== 'stream' && h('button', { onclick: () => fetchFrom(vhost, name) }, 'Get messages…'),
-    may.setPolicies(vhost) && h('button', { onclick: () => move(vhost, one) }, 'Move messages…'),
-    one.type !== 'stream' && ready > 0 && h('button', { onclick: () => redrive(where, one) }, 'Redrive…'),
+    one.type !== 'stream' && h('button', { onclick: () => moveAll(one) }, 'Move messages…'),
+    one.type !== 'stream' && ready > 0 && h('button', { onclick: () => redrive(one) }, 'Redrive…'),
     pauseButton(one),
     h('button', { class: 'risky apart', onclick: purge }, 'Purge…'),
     h('button', { class: 'risky', onclick: remove }, 'Delete…'),
   );
 }
-
-/** Returns dead-lettered messages to their original queues. @param {string} where @param {any} one */
-const redrive = (where, one) =>
-  dialog.ask({
-    title: `Redrive dead letters from ${one.name}`,
-    about: h(
-      'p',
-      null,
-      'Each message is returned in its original form to the queue that first dead-lettered it. Fix the cause first. Messages that cannot be returned stay in this queue.',
-    ),
-    fields: [
-      { name: 'count', label: 'Maximum number of messages', kind: 'number', value: one.messages_ready },
-      { name: 'to', label: 'Destination queue', hint: 'Leave empty to return each message to its original queue.' },
-    ],
-    verb: 'Redrive',
-    act: async ({ count: limit, to: target }, more) => {
-      const {
-        moved,
-        left,
-        more: rest,
-      } = await ask('POST', `${where}/redrive`, {
-        body: { count: limit, to: target || null },
-      });
-      const stay = Object.entries(left).map(([why, many]) =>
-        h('li', null, `${count(many, 'message')} skipped: ${why}`),
-      );
-      more.replaceChildren(
-        h(
-          'div',
-          { class: 'difference' },
-          h(
-            'p',
-            null,
-            h('b', null, `${count(moved, 'message')} redriven.`),
-            rest ? ` ${count(rest, 'message')} not processed yet.` : '',
-          ),
-          h('ul', null, stay),
-        ),
-      );
-      window.dispatchEvent(new Event('changed'));
-      return false;
-    },
-  });
-
-/** Moves messages with a shovel that deletes itself when it is done. @param {string} vhost @param {any} one */
-const move = (vhost, one) =>
-  dialog.ask({
-    title: `Move messages from ${one.name}`,
-    about: h(
-      'p',
-      null,
-      `A temporary shovel moves ${count(one.messages_ready, 'message')} without loss and then deletes itself. See “Links and sites” for its progress.`,
-    ),
-    fields: [
-      { name: 'to', label: 'Destination queue', required: true, hint: 'The queue is declared if it does not exist.' },
-    ],
-    verb: 'Move messages',
-    done: ({ to: target }) => `Moving messages to ${target}`,
-    act: ({ to: target }) =>
-      ask('PUT', path`parameters/shovel/${vhost}/${`move ${one.name} to ${target}`}`, {
-        body: {
-          value: {
-            'src-uri': localUri(vhost),
-            'src-queue': one.name,
-            'src-delete-after': 'queue-length',
-            'dest-uri': localUri(vhost),
-            'dest-queue': target,
-          },
-        },
-      }),
-  });
 
 /** The reasons for a queue's state, without the cause of its backlog, which comes last. @param {any} one @returns {string[]} */
 const reasons = ({ why, backlog, partitions }) =>

@@ -32,7 +32,6 @@ pub(crate) mod policies;
 pub(crate) mod policy_file;
 pub(crate) mod queues;
 pub(crate) mod records;
-pub(crate) mod redrive;
 pub(crate) mod scheduled;
 pub(crate) mod sessions;
 pub(crate) mod sites;

@@ -5,10 +5,8 @@ use warren_definitions::fields::{Field, Kind, optional};
 use crate::auth::access::{
     ADMINISTRATOR, DECLARE, MANAGE, OBSERVE, OPERATOR_POLICY, PEER, POLICYMAKER, SET_OPERATOR_POLICY, SET_POLICY,
 };
-use crate::handlers::queues::contents;
-use crate::handlers::{
-    actions, backup, bindings, exchanges, leaders, policies, policy_file, queues, redrive, scheduled, spans,
-};
+use crate::handlers::queues::{contents, moves};
+use crate::handlers::{actions, backup, bindings, exchanges, leaders, policies, policy_file, queues, scheduled, spans};
 use crate::listing::{LIST, PAGES};
 use crate::routes::operations::Operations;
 
@@ -94,8 +92,10 @@ pub(super) fn add(operations: Operations) -> Operations {
         )
         .body(contents::MOVE)
         .delete("/api/queues/{vhost}/{name}/contents", MANAGE, "Purges a queue", queues::change::purge)
-        .post("/api/queues/{vhost}/{name}/redrive", MANAGE, "Moves dead letters back to their queues", redrive::redrive)
-        .body(redrive::REDRIVE)
+        .post("/api/queues/{vhost}/{name}/move", MANAGE, "Moves the ready messages to a queue", moves::transfer)
+        .body(moves::MOVE)
+        .post("/api/queues/{vhost}/{name}/redrive", MANAGE, "Moves dead letters back to their queues", moves::redrive)
+        .body(moves::REDRIVE)
         .post("/api/queues/{vhost}/{name}/restore", ADMINISTRATOR, "Restores messages from a backup", backup::restore)
         .query(&[backup::SOURCE])
         .post(

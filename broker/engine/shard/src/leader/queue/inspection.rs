@@ -73,7 +73,8 @@ impl Leader {
         }
     }
 
-    /// The selected messages, ascending. `None` until the inherited log is committed.
+    /// The selected messages, ascending. `None` until the inherited log is committed, and for the ready ones until it is
+    /// examined.
     pub(crate) fn list(&self, selection: &Selection, replica: &Replica) -> Option<Vec<Listed>> {
         let (queue, state) = (self.queue()?, replica.queue_state());
         let offsets: Vec<u64> = match *selection {
@@ -81,6 +82,7 @@ impl Leader {
                 let ranges = state.live().iter_from(from);
                 ranges.flat_map(|range| range.start.max(from)..range.end).take(limit).collect()
             }
+            Selection::Ready { .. } if self.shared.intake.is_inheriting() => return None,
             Selection::Ready { from, limit } => {
                 let ready =
                     std::iter::successors(queue.first_ready_from(from), |last| queue.first_ready_from(last + 1));

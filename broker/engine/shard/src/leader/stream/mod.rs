@@ -41,7 +41,7 @@ use warren_selector::Selector;
 
 use crate::bodies::Budget;
 use crate::cluster::Cluster;
-use crate::leader::{Common, Disconnect, Log, with_senders};
+use crate::leader::{Common, Disconnect, Log, moves, with_senders};
 use crate::pages::Pages;
 use crate::settings::Settings;
 use crate::wakeup::Wakeup;
@@ -194,7 +194,10 @@ impl Stream {
                 if let Some(late) = &mut self.late {
                     messages.iter().for_each(|(_, message)| late.add(message, settings));
                 }
-                let terms = with_senders(self.terms(&messages), senders);
+                let mut terms = with_senders(self.terms(&messages), senders);
+                if session.kind == SessionKind::Move {
+                    moves::into_stream(terms.get_or_insert_default(), &messages, &self.rules, log);
+                }
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
             }
             ToLeader::EndSession { session } => log.end_session(session),

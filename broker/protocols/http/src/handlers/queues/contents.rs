@@ -12,7 +12,7 @@ use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_http_client::model::{MessagePage, MessagesRemoved};
 use warren_metrics::backlog::{message_id, parse_message_id};
 
-use super::leader::{self, Browsing, Order, Outcome, States, Work};
+use super::leader::{self, Browsing, Destination, Order, Outcome, States, Work};
 use crate::auth::User;
 use crate::auth::audit::Entry;
 use crate::error::{ApiError, ApiResult};
@@ -128,7 +128,8 @@ async fn remove(
     if !(1..=MAX_MESSAGES).contains(&ids.len()) {
         return Err(ApiError::bad_request(format!("`ids` must have between 1 and {MAX_MESSAGES} IDs")));
     }
-    let partitions = user.resolve(|| leader::authorize(api, user, &vhost, &queue, to)).await?;
+    let destination = to.map(|to| Destination::Queue(to.to_owned()));
+    let partitions = user.resolve(|| leader::authorize(api, user, &vhost, &queue, destination.as_ref())).await?;
     if !api.cluster.catalog().supports(Capability::Pauses) {
         return Err(ApiError::bad_request("removing chosen messages requires all nodes to run this version of Warren"));
     }
@@ -142,14 +143,18 @@ async fn remove(
     }
     for (partition, offsets) in chosen {
         let work = Work::Remove { offsets: offsets.clone(), to: to.map(str::to_owned) };
-        match leader::send(api, user, Order { vhost: vhost.clone(), queue: queue.clone(), partition, work }).await {
-            Ok(Outcome::Removed(part)) => {
-                result.done.extend(part.done);
-                result.failed.extend(part.failed);
+        let outcome = match result.stopped {
+            true => Err(MessagesRemoved::STOPPED.to_owned()),
+            false => {
+                leader::send(api, user, Order { vhost: vhost.clone(), queue: queue.clone(), partition, work }).await
             }
-            Ok(Outcome::Page(_)) => {}
+        };
+        match outcome {
+            Ok(Outcome::Removed(part)) => result.extend(part),
+            Ok(_) => {}
             Err(why) => {
-                result.failed.extend(offsets.iter().map(|offset| (message_id(partition, *offset), why.clone())))
+                result.failed.extend(offsets.iter().map(|offset| (message_id(partition, *offset), why.clone())));
+                result.stopped = to.is_some();
             }
         }
     }

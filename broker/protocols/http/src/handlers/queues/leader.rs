@@ -1,8 +1,6 @@
 //! Carries out an order for the messages of one partition, on the node that leads it.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
@@ -12,17 +10,17 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use warren_broker::operations::alarm;
 use warren_broker::shard::{Browse, Browsed};
-use warren_broker::transfer::redrive;
+use warren_broker::transfer::copy::Route;
+use warren_catalog::Capability;
 use warren_convert::view::delivery;
 use warren_http_client::model::{MessagePage, MessagesRemoved, QueuedMessage};
 use warren_metrics::backlog::message_id;
-use warren_policy::Overflow;
-use warren_replication::exit::Exit;
 use warren_replication::types::QueueId;
 use warren_selector::{Dialect, Selector};
 use warren_service::node_name;
 use warren_shard::step::{MessageState, Selection};
 
+use super::removal::{self, Batch};
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::messages;
@@ -35,11 +33,8 @@ pub(crate) const LOCAL: &str = "/api/local/messages";
 /// The most messages that one page examines for a selector.
 const MAX_EXAMINED: usize = 10_000;
 
-const LEADER_CHANGED: &str =
+pub(super) const LEADER_CHANGED: &str =
     "the queue's leader is changing, waits for its mirrors, or cannot read its log from the disk or the bucket";
-const UNCONFIRMED: &str = "the target queue is full, was deleted, or has not confirmed it in time; in the last case, \
-                           the message may also be in the target";
-const GONE: &str = "it is no longer in the queue";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Order {
@@ -57,6 +52,43 @@ pub(super) enum Work {
         offsets: Vec<u64>,
         to: Option<String>,
     },
+    /// Counts the ready messages.
+    Count,
+    /// Moves one batch of at most `count` ready messages, from the offset `from` on.
+    MoveReady {
+        from: u64,
+        count: usize,
+        destination: Destination,
+    },
+}
+
+impl Work {
+    /// Where it moves messages; `None` if it moves none.
+    fn destination(&self) -> Option<Destination> {
+        match self {
+            Self::Browse(_) | Self::Count | Self::Remove { to: None, .. } => None,
+            Self::Remove { to: Some(to), .. } => Some(Destination::Queue(to.clone())),
+            Self::MoveReady { destination, .. } => Some(destination.clone()),
+        }
+    }
+}
+
+/// Where messages are moved.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Destination {
+    /// They go to this queue, unchanged.
+    Queue(String),
+    /// They are redriven to this queue, or else each to the queue in which it first died.
+    Redrive(Option<String>),
+}
+
+impl Destination {
+    fn queue(&self) -> Option<&str> {
+        match self {
+            Self::Queue(name) => Some(name),
+            Self::Redrive(name) => name.as_deref(),
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -79,6 +111,8 @@ pub(super) enum States {
 pub(super) enum Outcome {
     Page(MessagePage),
     Removed(MessagesRemoved),
+    Ready(u64),
+    Moved(Batch),
 }
 
 /// Parses the selector of a request.
@@ -87,8 +121,15 @@ pub(super) fn selector(text: Option<&str>) -> ApiResult<Option<Selector>> {
     parsed.map_err(|error| ApiError::bad_request(format!("invalid selector: {error}")))
 }
 
-/// Checks that the user may take messages from a queue, and move them to the queue `to`. Returns the partitions.
-pub(super) fn authorize(api: &Api, user: &User, vhost: &str, name: &str, to: Option<&str>) -> ApiResult<Vec<QueueId>> {
+/// Checks that the user may take messages from a queue, and that they can be moved `to` a destination. Returns the
+/// partitions.
+pub(super) fn authorize(
+    api: &Api,
+    user: &User,
+    vhost: &str,
+    name: &str,
+    to: Option<&Destination>,
+) -> ApiResult<Vec<QueueId>> {
     let id = messages::queue(api, user, vhost, name).map_err(|error| {
         let is_stream = api.cluster.catalog().queue_named(vhost, name).is_ok_and(|(_, queue)| queue.is_stream());
         match is_stream && error.reason().starts_with("540") {
@@ -100,8 +141,14 @@ pub(super) fn authorize(api: &Api, user: &User, vhost: &str, name: &str, to: Opt
         alarm::check(&*api.cluster)?;
     }
     let catalog = api.cluster.catalog();
-    if let Some(to) = to {
+    if to.is_some() {
         user.access(vhost).check_any_queue(&catalog).map_err(|error| refusal(&error.to_string()))?;
+        // A leader of an earlier release would remove messages from a full target.
+        if !catalog.supports(Capability::MoveSessions) {
+            return Err(ApiError::bad_request("moving messages requires all nodes to run this version of Warren"));
+        }
+    }
+    if let Some(to) = to.and_then(Destination::queue) {
         let (target, _) = catalog.queue_named(vhost, to).map_err(|missing| ApiError::not_found(missing.to_string()))?;
         if target == id {
             return Err(ApiError::bad_request(format!("the messages are already in queue '{to}'")));
@@ -127,7 +174,8 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
         let (api, user) = (api.clone(), user.clone());
         return tokio::spawn(async move { run(&api, &user, order).await }).await.map_err(|error| error.to_string())?;
     }
-    let unsure = if matches!(order.work, Work::Remove { .. }) { "; browse the queue to see what was done" } else { "" };
+    let removes = matches!(order.work, Work::Remove { .. } | Work::MoveReady { .. });
+    let unsure = if removes { "; browse the queue to see what was done" } else { "" };
     // Text and numbers can always be written as JSON.
     let mut chunks = api.peers.stream(&user.authorization, node, LOCAL, serde_json::to_vec(&order).unwrap_or_default());
     let mut answer = Vec::new();
@@ -150,19 +198,35 @@ pub(crate) async fn local(user: User, api: Api, body: Bytes) -> ApiResult {
 }
 
 async fn run(api: &Api, user: &User, Order { vhost, queue, partition, work }: Order) -> Result<Outcome, String> {
-    let to = if let Work::Remove { to, .. } = &work { to.as_deref() } else { None };
-    let partitions = user.resolve(|| authorize(api, user, &vhost, &queue, to)).await;
+    let to = work.destination();
+    let partitions = user.resolve(|| authorize(api, user, &vhost, &queue, to.as_ref())).await;
     if !partitions.map_err(|error| error.reason().to_owned())?.contains(&partition) {
         return Err("the queue was deleted".to_owned());
     }
+    let route = Route {
+        vhost: &vhost,
+        from: &queue,
+        to: to.as_ref().and_then(Destination::queue),
+        is_redrive: matches!(to, Some(Destination::Redrive(_))),
+    };
     match work {
         Work::Browse(browsing) => browse(api, partition, browsing).await.map(Outcome::Page),
+        Work::Count => count_ready(api, partition).await.map(Outcome::Ready).ok_or_else(|| LEADER_CHANGED.to_owned()),
         Work::Remove { offsets, to } => {
-            let target = to.map(|to| api.cluster.catalog().queue_named(&vhost, &to).map(|(id, _)| id));
-            let target = target.transpose().map_err(|missing| missing.to_string())?;
-            remove(api, partition, offsets, target).await.map(Outcome::Removed)
+            removal::remove_chosen(api, partition, offsets, to.map(|_| route)).await.map(Outcome::Removed)
+        }
+        Work::MoveReady { from, count, .. } => {
+            removal::move_ready(api, partition, from, count, route).await.map(Outcome::Moved)
         }
     }
+}
+
+/// `None` unless this node leads the partition and knows all of its ready messages.
+async fn count_ready(api: &Api, partition: QueueId) -> Option<u64> {
+    // A new leader's status lacks the messages that it has not examined yet, but it lists none until then.
+    let selection = Selection::Ready { from: 0, limit: 0 };
+    api.queues.browse(partition, Browse { selection, selector: None, count: 0 }).await?;
+    api.queues.status(partition).await.map(|status| status.ready)
 }
 
 async fn browse(api: &Api, partition: QueueId, browsing: Browsing) -> Result<MessagePage, String> {
@@ -197,93 +261,4 @@ fn row(partition: QueueId, Browsed { listed, stored_at, mut message }: Browsed, 
         json: json.filter(|json| json.is_object() || json.is_array()),
         fields: serde_json::from_value(messages::shown(&message, truncate)).unwrap_or_default(),
     }
-}
-
-/// Deletes messages, or moves them. A moved message is removed only after the target has confirmed its copy.
-async fn remove(
-    api: &Api,
-    partition: QueueId,
-    offsets: Vec<u64>,
-    to: Option<QueueId>,
-) -> Result<MessagesRemoved, String> {
-    let _turn = api.queues.lock_removals(partition).await;
-    let id = |offset: u64| message_id(partition, offset);
-    let mut open: BTreeSet<u64> = offsets.into_iter().collect();
-    let mut result = MessagesRemoved::default();
-    let mut fail = |offset: u64, why: &str| drop(result.failed.insert(id(offset), why.to_owned()));
-    let mut chosen = Vec::new();
-    for listed in api.queues.find(partition, open.iter().copied().collect()).await.ok_or(LEADER_CHANGED)? {
-        open.remove(&listed.offset);
-        match listed.state {
-            MessageState::Reserved => fail(listed.offset, "it is reserved for another site"),
-            MessageState::Leaving => fail(listed.offset, GONE),
-            _ => chosen.push(listed.offset),
-        }
-    }
-    open.into_iter().for_each(|offset| fail(offset, GONE));
-    let (exit, unsure) = match to {
-        Some(to) => {
-            let room = room(api, to).await.min(chosen.len());
-            let why = "the target queue has reached its length limit, and would drop its oldest messages";
-            chosen.drain(room..).for_each(|offset| fail(offset, why));
-            chosen = copy(api, partition, chosen, to, &mut fail).await;
-            (Exit::Moved, "it was copied, but its removal is not confirmed, so it may be in both queues")
-        }
-        None => (Exit::Purged, "its removal is not confirmed, so it may still be in the queue"),
-    };
-    let left = api.queues.remove(partition, chosen.clone(), exit).await;
-    left.iter().for_each(|offset| fail(*offset, unsure));
-    result.done = chosen.into_iter().filter(|offset| left.binary_search(offset).is_err()).map(id).collect();
-    Ok(result)
-}
-
-/// How many messages a queue can take before its length limit removes any. A limit that rejects them is safe.
-async fn room(api: &Api, queue: QueueId) -> usize {
-    let limits = api.cluster.catalog().queue(queue).map(super::explain::limits).unwrap_or_default();
-    let Some(limit) = limits.max_length.filter(|_| limits.overflow.is_none_or(|it| it == Overflow::DropHead)) else {
-        return usize::MAX;
-    };
-    // If the queue is gone, the copy reports that.
-    let ready = redrive::ready(Arc::clone(&api.cluster) as _, queue).await.unwrap_or(0);
-    usize::try_from(limit.saturating_sub(ready)).unwrap_or(usize::MAX)
-}
-
-/// Copies messages to another queue, one page at a time. Returns the offsets of those that it has stored.
-async fn copy(
-    api: &Api,
-    partition: QueueId,
-    mut offsets: Vec<u64>,
-    to: QueueId,
-    fail: &mut (dyn FnMut(u64, &str) + Send),
-) -> Vec<u64> {
-    let mut copied = Vec::new();
-    while !offsets.is_empty() {
-        let browse = Browse { selection: Selection::Only(offsets.clone()), selector: None, count: usize::MAX };
-        let page = match alarm::check(&*api.cluster) {
-            Ok(()) => api.queues.browse(partition, browse).await.ok_or_else(|| LEADER_CHANGED.to_owned()),
-            Err(blocked) => Err(blocked.to_string()),
-        };
-        let page = match page {
-            Ok(page) => page,
-            Err(why) => {
-                offsets.iter().for_each(|offset| fail(*offset, &why));
-                break;
-            }
-        };
-        let (found, messages): (Vec<u64>, Vec<_>) =
-            page.messages.into_iter().map(|it| (it.listed.offset, it.message)).unzip();
-        let examined = offsets.partition_point(|offset| page.last.is_none_or(|last| *offset <= last));
-        offsets
-            .drain(..examined)
-            .filter(|offset| found.binary_search(offset).is_err())
-            .for_each(|offset| fail(offset, GONE));
-        let outcomes = redrive::copy(Arc::clone(&api.cluster) as _, messages, to).await;
-        for (offset, is_stored) in found.into_iter().zip(outcomes) {
-            match is_stored {
-                true => copied.push(offset),
-                false => fail(offset, UNCONFIRMED),
-            }
-        }
-    }
-    copied
 }

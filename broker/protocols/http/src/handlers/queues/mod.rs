@@ -6,7 +6,9 @@
 //! - `reports.rs`: the reports of leaders; `change.rs`: declares, deletes and purges queues
 //! - `groups.rs`: the deepest and the oldest message groups
 //! - `explain.rs`: why a queue backs up, with `diagnosis.rs` and `forecast.rs`
-//! - `pause.rs`: pauses deliveries; `contents.rs`: browses, deletes and moves messages, which `leader.rs` carries out
+//! - `pause.rs`: pauses deliveries
+//! - `contents.rs`: browses, deletes and moves chosen messages; `moves.rs`: moves or redrives the ready ones
+//! - `leader.rs`: carries out the orders of these two on the queue's leader, with `removal.rs`
 
 pub(crate) mod change;
 pub(crate) mod contents;
@@ -15,9 +17,11 @@ pub(crate) mod explain;
 mod forecast;
 pub(crate) mod groups;
 pub(crate) mod leader;
+pub(crate) mod moves;
 pub(crate) mod partitions;
 pub(crate) mod pause;
 mod rabbitmq;
+mod removal;
 pub(crate) mod reports;
 mod row;
 
