@@ -121,6 +121,8 @@ capabilities! {
         ResumedLinks "Links find buffers by RabbitMQ's names, and continue at a shovel's position.",
     }
     FORMAT_6 => {
+        MoveSessions "Sessions of an operator's moves, whose messages a leader refuses instead of removing others.",
         PolicyMatching "A policy can skip the queues whose type lacks one of its keys, as in RabbitMQ.",
+        ReturnsFirst "Quorum queues of RabbitMQ 4.3 note the order of their returned messages.",
     }
 }

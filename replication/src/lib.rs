@@ -42,6 +42,7 @@ pub mod recovery;
 pub mod replica;
 mod replica_state;
 pub mod reserved;
+pub mod room;
 pub mod saved_state;
 #[cfg(test)]
 mod scenarios;

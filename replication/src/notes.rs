@@ -28,7 +28,8 @@ pub enum Note {
     /// Each of these offsets is not delivered before the time given with it (milliseconds since
     /// 1970). The message's next return ends the note.
     Paused(Vec<(u64, u64)>),
-    /// These offsets go to the back of the queue, in this order. A message's next return ends the note.
+    /// These offsets go to the back of the queue, in this order, or to its front if its rules say so. A message's next
+    /// return ends the note.
     MovedBack(Vec<u64>),
     /// These messages are permanently hidden from consumers, and wait to be accepted by another queue.
     Leaving {

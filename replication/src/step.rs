@@ -22,6 +22,7 @@ use crate::exit::Exit;
 use crate::keys::Key;
 use crate::message::MirrorMessage;
 use crate::notes::Note;
+use crate::room::Room;
 use crate::types::{Assignment, Boot, Confirm, Damage, Index, LogEnd, Member, NodeId, Offset, Process, Session};
 
 /// An input of a replica.
@@ -158,9 +159,10 @@ pub struct PublishedBlock {
 /// The limits and deduplication rules for new messages (§4.8). They do not apply to resent publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
-    /// How many messages, and how many bytes of bodies, the queue has room for. Further messages
-    /// are refused.
-    pub room: Option<(u64, u64)>,
+    /// The room that the queue has. Messages that do not fit are refused.
+    pub room: Option<Room>,
+    /// For each message, the bytes that it needs of `room`. Empty if no message needs any.
+    pub payload_sizes: Vec<u64>,
     /// Whether refused messages are kept in order to be dead-lettered.
     pub keep: bool,
     /// For each message, its deduplication keys with their windows in milliseconds. Empty without deduplication.
@@ -177,6 +179,8 @@ pub struct Terms {
     pub refuses_batches: bool,
     /// The positions of the messages that are refused because they belong to another partition (§6.11).
     pub misrouted: BTreeSet<usize>,
+    /// The position from which all messages are refused, without being kept.
+    pub refused_from: Option<usize>,
     /// The positions of the messages that are confirmed without being stored, because the queue's selector rejects them.
     pub unwanted: BTreeSet<usize>,
     /// Whether the messages are copied from another stream. They keep their offsets and times, unless the log already has

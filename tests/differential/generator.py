@@ -305,10 +305,8 @@ class Generator:
 
     def publisher(self) -> str:
         client = self.any_client()
-        # Avoids "`max-length-bytes` also counts the metadata of MQTT and AMQP 1.0 messages".
-        is_larger = client in ("mqtt", "amqp10") and self.uses("max-bytes")
         # Only AMQP 0-9-1 publishers set an expiration.
-        return self.pick(*CHANNELS) if is_larger or self.uses("expiration-short") or self.chance(0.4) else client
+        return self.pick(*CHANNELS) if self.uses("expiration-short") or self.chance(0.4) else client
 
     def publish(self) -> None:
         client = self.publisher()

@@ -123,6 +123,34 @@ class Following43(Queues):
             self.publish("strict", body, priority=priority)
         self.assertEqual(self.drain("strict"), "ijhefgcdba")
 
+    def test_returned_messages_come_first(self):
+        """rabbit_fifo:take_next_msg"""
+        self.declare("returns", QUORUM)
+        for body, priority in zip("abc", (1, 5, 7), strict=True):
+            self.publish("returns", body, priority=priority)
+        c, b, a = (self.take("returns")[0] for _ in range(3))
+        self.publish("returns", "d", priority=9)
+        for tag in (b, a, c):
+            self.channel.basic_nack(tag)
+        self.assertEqual(self.drain("returns"), "bacd")
+
+    def test_a_passive_declaration_needs_any_permission(self):
+        """rabbit_channel:check_any_resource_access_permitted"""
+        node = self.cluster.nodes[0]
+        node.put("/api/users/shop", {"password": "shop-secret", "tags": ""})
+        node.put("/api/permissions/%2F/shop", {"configure": "^configure$", "write": "^write$", "read": "^read$"})
+        self.connections.append(node.connect(credentials=pika.PlainCredentials("shop", "shop-secret")))
+        for name, expected in (("configure", None), ("write", None), ("read", None), ("foreign", 403)):
+            self.declare(name)
+            self.channel.exchange_declare(name)
+            for method in ("queue_declare", "exchange_declare"):
+                try:
+                    getattr(self.connections[-1].channel(), method)(name, passive=True)
+                    code = None
+                except pika.exceptions.ChannelClosedByBroker as error:
+                    code = error.reply_code
+                self.assertEqual(code, expected, f"{method} {name}")
+
     def test_a_consumer_timeout_cancels_only_that_consumer(self):
         """rabbit_channel:handle_queue_actions (released), rabbit_fifo:apply_ (evaluate_consumer_timeout)"""
         self.limited("timed", 0)

@@ -5,6 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use warren_policy::Matching;
 
 use crate::oauth::OauthConfig;
 use crate::tls::{TlsConfig, with_tls_options};
@@ -294,6 +295,8 @@ pub struct ReplicationConfig {
 pub struct PolicyConfig {
     /// The policy file; absent = policies come from `warren policy apply` alone.
     pub file: Option<PathBuf>,
+    /// The rule for policies that are set with RabbitMQ's keys; absent = the rule that the cluster has stored.
+    pub matching: Option<Matching>,
 }
 
 /// `[alarms]`

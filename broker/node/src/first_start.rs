@@ -115,6 +115,7 @@ async fn store_rules(node: &Node, adjust: fn(TopologyRules, &TopologyRules) -> T
             event_vhost: config.event_vhost.clone(),
             denied_features: config.denied_features.iter().map(|feature| feature.name().to_owned()).collect(),
             semantics: config.semantics.unwrap_or(stored.semantics),
+            policy_matching: node.config.policy.matching.unwrap_or(stored.policy_matching),
         };
         let rules = adjust(rules, &stored);
         (rules != stored && !node.config.node.votes_only).then(|| rules.command())

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::operations::queue_selector;
-use warren_catalog::{Arguments, Capability, Queue, State, Value, history, mqtt, retention, standby, streams};
+use warren_catalog::{
+    Arguments, Capability, Queue, State, Value, history, in_force, mqtt, retention, standby, streams,
+};
+use warren_policy::keys::{self, Key};
 use warren_policy::{DelayedRetry, Limits, RetryType};
 use warren_queue::partition::Partition;
 use warren_queue::{
@@ -22,7 +25,6 @@ const FOREVER: u64 = 100 * 365 * 86_400_000;
 const RETURNS_IN_PLACE: u32 = 20;
 /// Kafka's default for how long tombstones stay: a day, in milliseconds.
 const TOMBSTONE_RETENTION: u64 = 86_400_000;
-const STRATEGY: &str = "x-dead-letter-strategy";
 
 /// The rules of a queue. The catalog checked its arguments when it was declared; any that still
 /// make no sense are ignored.
@@ -53,10 +55,8 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool)
         let cache = DedupCache { window: dedup.ttl.unwrap_or(FOREVER), values: dedup.size };
         ExchangeDedup { exchange: text(dedup.exchange), via: text(dedup.via), cache }
     });
-    let mut rules = compile(&queue.arguments, &queue.plan.limits, state.policies().max_age(queue));
-    if let Some(dead_letter) = rules.dead_letter.as_mut().filter(|_| !queue.arguments.contains_key(STRATEGY)) {
-        dead_letter.at_least_once = state.policies().keeps_dead_letters(queue);
-    }
+    let mut rules = compile(&queue.arguments, &state.limits_in_force(queue), state.policies().max_age(queue));
+    rules.dead_letter = dead_letter(state, queue);
     rules.archive = common.archive;
     rules.paused = state.pause(queue).is_some();
     if queue.is_link_buffer() {
@@ -83,7 +83,10 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool)
     let delays = state.with_retry_defaults(queue, state.policies().delayed_retry(queue));
     if state.is_quorum_queue_of_4_3(queue) {
         rules = as_in_4_3(rules, &delays);
+        rules.returns_first = state.supports(Capability::ReturnsFirst);
     }
+    let by_policy = state.policies().disconnected_timeout(queue);
+    let disconnected_timeout = in_force::number(queue, &keys::CONSUMER_DISCONNECTED_TIMEOUT, by_policy);
     Arc::new(Rules {
         exchange_dedups: dedup.collect(),
         cluster_version: common.cluster_version,
@@ -96,22 +99,27 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool)
         expires: rules.expires.filter(|_| id.partition() == 0),
         traced: state.policies().traces(queue),
         retry: retry(&delays),
-        disconnected_timeout: disconnected_timeout(state, queue).unwrap_or(0),
+        disconnected_timeout: disconnected_timeout.unwrap_or(0),
         ..rules
     })
 }
 
-/// The lower of the argument and the policy key. As in RabbitMQ, only quorum queues have this timeout.
-fn disconnected_timeout(state: &State, queue: &Queue) -> Option<u64> {
-    if queue.kind() != warren_policy::QueueType::Quorum {
-        return None;
-    }
-    let argument = queue.arguments.get("x-consumer-disconnected-timeout").and_then(Value::as_integer);
-    argument
-        .and_then(|millis| u64::try_from(millis).ok())
-        .into_iter()
-        .chain(state.policies().disconnected_timeout(queue))
-        .min()
+/// The destination of the queue's dead letters. Unlike in [`Limits`], the names in arguments need not be UTF-8.
+fn dead_letter(state: &State, queue: &Queue) -> Option<DeadLetter> {
+    let name = |key: &Key, policy: &Option<String>| {
+        let declared = match in_force::argument(&queue.arguments, key) {
+            Some(Value::Text(text)) => Some(text.clone()),
+            _ => None,
+        };
+        key.in_force(queue.kind(), policy.clone().map(Bytes::from), declared)
+    };
+    let exchange = name(&keys::DEAD_LETTER_EXCHANGE, &queue.plan.limits.dead_letter_exchange)?;
+    let routing_key = name(&keys::DEAD_LETTER_ROUTING_KEY, &queue.plan.limits.dead_letter_routing_key);
+    let strategy = in_force::argument(&queue.arguments, &keys::DEAD_LETTER_STRATEGY);
+    let declared = strategy.map(|strategy| strategy.as_str() == Some("at-least-once"));
+    let by_policy = state.policies().keeps_dead_letters(queue);
+    let at_least_once = keys::DEAD_LETTER_STRATEGY.in_force(queue.kind(), Some(by_policy), declared);
+    Some(DeadLetter { exchange, routing_key, at_least_once: at_least_once.unwrap_or(false) })
 }
 
 /// Changes the rules of a quorum queue to those of RabbitMQ 4.3.
@@ -136,13 +144,8 @@ fn retry(delays: &DelayedRetry) -> Option<Retry> {
     delays.first().map(|min| Retry { min, max: delays.max, multiplier: delays.multiplier })
 }
 
-/// Combines arguments and policy as RabbitMQ does: the lower of two numbers applies, and for
-/// everything else the queue's argument comes first.
-fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rules {
-    let text = |key: &str| match arguments.get(key) {
-        Some(Value::Text(text)) => Some(text.clone()),
-        _ => None,
-    };
+/// The rules for these arguments and limits in force. `max_age` is that of a stream's policy, in milliseconds.
+fn compile(arguments: &Arguments, limits: &Limits, max_age: Option<u64>) -> Rules {
     let word = |key: &str| arguments.get(key).and_then(Value::as_str);
     let number = |key: &str| arguments.get(key).and_then(Value::as_integer).and_then(|n| u64::try_from(n).ok());
     let flag = |key: &str| matches!(arguments.get(key), Some(Value::Bool(true)));
@@ -163,26 +166,19 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
         Kind::Queue
     };
     let quorum = word("x-queue-type") == Some("quorum");
-    let lower = |key: &str, policy: Option<u64>| number(key).into_iter().chain(policy).min();
-    let policy_text = |text: &Option<String>| text.as_ref().map(|text| Bytes::copy_from_slice(text.as_bytes()));
-    let delivery_limit = lower("x-delivery-limit", policy.delivery_limit.map(u64::from));
-    let delivery_limit = delivery_limit.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
-    let routing_key = text("x-dead-letter-routing-key").or_else(|| policy_text(&policy.dead_letter_routing_key));
-    let exchange = text("x-dead-letter-exchange").or_else(|| policy_text(&policy.dead_letter_exchange));
+    let delivery_limit = limits.delivery_limit;
     let max_priority = number("x-max-priority").map_or(0, |priority| u8::try_from(priority).unwrap_or(u8::MAX));
-    let at_least_once = word(STRATEGY) == Some("at-least-once");
     Rules {
         kind,
-        message_ttl: lower("x-message-ttl", policy.message_ttl),
-        expires: lower("x-expires", policy.expires),
-        max_length: lower("x-max-length", policy.max_length),
-        max_bytes: retention::max_bytes(arguments, policy.max_length_bytes),
-        overflow: match word("x-overflow").or(policy.overflow.map(warren_policy::Overflow::as_str)) {
-            Some("reject-publish") => Overflow::RejectPublish,
-            Some("reject-publish-dlx") => Overflow::RejectPublishDeadLetter,
-            _ => Overflow::DropHead,
+        message_ttl: limits.message_ttl,
+        expires: limits.expires,
+        max_length: limits.max_length,
+        max_bytes: limits.max_length_bytes,
+        overflow: match limits.overflow {
+            Some(warren_policy::Overflow::RejectPublish) => Overflow::RejectPublish,
+            Some(warren_policy::Overflow::RejectPublishDlx) => Overflow::RejectPublishDeadLetter,
+            Some(warren_policy::Overflow::DropHead) | None => Overflow::DropHead,
         },
-        dead_letter: exchange.map(|exchange| DeadLetter { exchange, routing_key, at_least_once }),
         priorities: if quorum { Priorities::NormalAndHigh } else { Priorities::UpTo(max_priority) },
         single_active: flag("x-single-active-consumer"),
         is_quorum: quorum,
@@ -201,78 +197,5 @@ fn compile(arguments: &Arguments, policy: &Limits, max_age: Option<u64>) -> Rule
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_become_rules() {
-        let of_arguments = |arguments: &Arguments| compile(arguments, &Limits::default(), None);
-        assert_eq!(of_arguments(&Arguments::new()), Rules::default());
-        let arguments = Arguments::from([
-            ("x-message-ttl".to_owned(), Value::I32(5)),
-            ("x-max-priority".to_owned(), Value::U8(9)),
-            ("x-overflow".to_owned(), Value::text("reject-publish")),
-            ("x-dead-letter-exchange".to_owned(), Value::text("")),
-            ("x-single-active-consumer".to_owned(), Value::Bool(true)),
-            ("x-max-length".to_owned(), Value::text("no number")),
-        ]);
-        let rules = Rules {
-            message_ttl: Some(5),
-            priorities: Priorities::UpTo(9),
-            overflow: Overflow::RejectPublish,
-            dead_letter: Some(DeadLetter { exchange: Bytes::new(), routing_key: None, at_least_once: false }),
-            single_active: true,
-            ..Rules::default()
-        };
-        assert_eq!(of_arguments(&arguments), rules);
-        let quorum = Arguments::from([
-            ("x-queue-type".to_owned(), Value::text("quorum")),
-            ("x-delivery-limit".to_owned(), Value::I64(3)),
-        ]);
-        assert_eq!(
-            of_arguments(&quorum),
-            Rules {
-                is_quorum: true,
-                priorities: Priorities::NormalAndHigh,
-                delivery_limit: Some(3),
-                counted: true,
-                ..Rules::default()
-            }
-        );
-        let mut unlimited = quorum;
-        unlimited.insert("x-delivery-limit".to_owned(), Value::I32(-1));
-        assert_eq!(of_arguments(&unlimited).max_returns_in_place, Some(20));
-        let mut deduplicating = Arguments::from([("x-message-deduplication".to_owned(), Value::Bool(true))]);
-        assert!(of_arguments(&deduplicating).releases_keys());
-        deduplicating.insert("x-cache-ttl".to_owned(), Value::I32(5));
-        assert!(!of_arguments(&deduplicating).releases_keys());
-        let stream = Arguments::from([
-            ("x-queue-type".to_owned(), Value::text("stream")),
-            ("x-max-age".to_owned(), Value::text("1m")),
-        ]);
-        assert_eq!(of_arguments(&stream).kind, Kind::stream(Some(60_000)));
-        let by_policy = compile(&stream, &Limits::default(), Some(5_000));
-        assert_eq!(by_policy.kind, Kind::stream(Some(5_000)), "the lower one holds");
-    }
-
-    #[test]
-    fn a_policy_lowers_numbers_and_fills_in_missing_arguments() {
-        let policy = Limits {
-            message_ttl: Some(9),
-            max_length: Some(3),
-            overflow: Some(warren_policy::Overflow::RejectPublish),
-            dead_letter_exchange: Some("policy's".to_owned()),
-            dead_letter_routing_key: Some("key".to_owned()),
-            ..Limits::default()
-        };
-        let arguments = Arguments::from([
-            ("x-message-ttl".to_owned(), Value::I32(5)),
-            ("x-max-length".to_owned(), Value::I32(5)),
-            ("x-dead-letter-exchange".to_owned(), Value::text("own")),
-        ]);
-        let rules = compile(&arguments, &policy, None);
-        assert_eq!((rules.message_ttl, rules.max_length, rules.overflow), (Some(5), Some(3), Overflow::RejectPublish));
-        let (exchange, routing_key) = (Bytes::from_static(b"own"), Some(Bytes::from_static(b"key")));
-        assert_eq!(rules.dead_letter, Some(DeadLetter { exchange, routing_key, at_least_once: false }));
-    }
-}
+#[allow(clippy::unwrap_used)]
+mod tests;

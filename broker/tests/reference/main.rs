@@ -6,6 +6,7 @@
 mod commands;
 mod configuration;
 mod policy_keys;
+mod queue_types;
 
 use std::path::Path;
 

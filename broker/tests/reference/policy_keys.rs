@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use toml::{Table, Value};
-use warren_policy::{Policy, PolicySource, definition_keys};
+use warren_policy::{Policy, PolicySource, keys};
 
 use super::table;
 
@@ -44,13 +44,13 @@ pub(super) fn page() -> String {
         };
         let mut rows: Vec<_> = keys.into_iter().map(row).collect();
         if path == ["definition"] {
-            let ignored = definition_keys().filter_map(|(key, reason)| Some((key, reason?)));
+            let ignored = keys::ALL.iter().filter_map(|key| Some((key.name, key.ignored_because?)));
             rows.extend(ignored.map(|(key, why)| [format!("`{key}`"), String::new(), format!("No effect: {why}.")]));
         }
         page += &format!("## {title}\n\n{about}\n\n```toml\n[[policy]]\n{example}```\n\n");
         page += &table(["Key", "Default", "Description"], &rows);
     }
-    page
+    page + &super::queue_types::section()
 }
 
 impl Section {
@@ -75,7 +75,8 @@ fn the_documented_keys_are_those_that_the_parser_accepts() {
         let documented: BTreeSet<&str> = section.keys.iter().map(|[key, ..]| key.as_str()).collect();
         let error = section.parse_with("?", Some(Value::Boolean(true))).unwrap_err();
         let accepted: BTreeSet<&str> = if section.path == ["definition"] {
-            definition_keys().filter(|(_, ignored)| ignored.is_none()).map(|(key, _)| key).collect()
+            let effective = keys::ALL.iter().filter(|key| key.values.is_some() && key.ignored_because.is_none());
+            effective.map(|key| key.name).collect()
         } else {
             // serde lists them: unknown field `?`, expected one of `a`, `b`
             error.lines().next().unwrap().split('`').skip(3).step_by(2).collect()

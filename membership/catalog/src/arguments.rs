@@ -4,6 +4,7 @@
 use std::fmt::Display;
 
 use warren_policy::QueueType;
+use warren_policy::keys::{self, DEAD_LETTER_STRATEGIES, OVERFLOWS};
 
 use super::command::DeclareQueue;
 use super::refusal::{Inequivalence, Refusal, Resource};
@@ -37,36 +38,8 @@ pub(super) const QUEUE_ARGUMENTS: &[&str] = &[
     "x-stream-filter-size-bytes",
 ];
 
-/// The arguments that are refused for classic queues.
-const INVALID_FOR_CLASSIC: &[&str] = &[
-    "x-delivery-limit",
-    "x-dead-letter-strategy",
-    "x-max-in-memory-length",
-    "x-max-in-memory-bytes",
-    "x-quorum-initial-group-size",
-    "x-initial-cluster-size",
-    "x-max-age",
-    "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes",
-];
-
-/// The arguments that are refused for quorum queues.
-const INVALID_FOR_QUORUM: &[&str] = &[
-    "x-max-priority",
-    "x-queue-mode",
-    "x-queue-version",
-    "x-queue-master-locator",
-    "x-initial-cluster-size",
-    "x-max-age",
-    "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes",
-];
-
 /// The maximum of `x-expires` and `x-message-ttl`, in milliseconds: ten years.
 const MAX_TIME: i64 = 315_360_000_000;
-
-const OVERFLOWS: &[&str] = &["drop-head", "reject-publish", "reject-publish-dlx"];
-const STRATEGIES: &[&str] = &["at-most-once", "at-least-once"];
 
 /// The arguments that are compared when an exchange is declared again.
 pub(super) const EXCHANGE_ARGUMENTS: &[&str] = &["alternate-exchange"];
@@ -136,9 +109,8 @@ pub(super) fn check_queue(declare: &DeclareQueue) -> Result<(), Refusal> {
         return streams::check(declare);
     }
     let resource = Resource::queue(&declare.vhost, &declare.name);
-    let unknown = if kind == QueueType::Quorum { INVALID_FOR_QUORUM } else { INVALID_FOR_CLASSIC };
     for (key, value) in &declare.arguments {
-        if unknown.contains(&key.as_str()) {
+        if keys::refuses_argument(kind, key) {
             let text = format!("invalid arg '{key}' for {resource} of queue type rabbit_{}_queue", kind.name());
             return Err(Refusal::Argument(text));
         }
@@ -167,7 +139,7 @@ pub(super) fn check_queue(declare: &DeclareQueue) -> Result<(), Refusal> {
             "x-max-priority" => non_negative(value, |n| (n > 255).then(|| format!("{{max_value_exceeded,{n}}}"))),
             "x-quorum-initial-group-size" => non_negative(value, |n| (n == 0).then(|| "{value_zero,0}".to_owned())),
             "x-overflow" => one_of(value, OVERFLOWS, |_| "invalid_overflow".to_owned()),
-            "x-dead-letter-strategy" => one_of(value, STRATEGIES, |_| "invalid_dlx_strategy".to_owned()),
+            "x-dead-letter-strategy" => one_of(value, DEAD_LETTER_STRATEGIES, |_| "invalid_dlx_strategy".to_owned()),
             "x-single-active-consumer" => match value {
                 Value::Bool(_) => None,
                 other => Some(unacceptable(other)),

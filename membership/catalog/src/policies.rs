@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{
-    ApplyTo, Clients, Group, Leaders, Link, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType,
+    Clients, Group, Leaders, Link, Matching, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType,
     Replicas,
 };
 use warren_replication::types::{NodeId, Process, QueueId};
@@ -82,7 +82,7 @@ impl Policies {
 
     /// The policies that match a queue, highest priority first. The first one is in force.
     pub fn matching(&self, vhost: &str, queue: &str, kind: QueueType) -> impl Iterator<Item = &Policy> {
-        self.found(vhost, queue, move |policy| !policy.operator && policy.apply_to.includes(kind))
+        self.found(vhost, queue, move |policy| !policy.operator && policy.applies_to(kind))
     }
 
     /// The policy in force for an exchange.
@@ -150,10 +150,20 @@ impl Policies {
     /// The operator's policy for a queue, if there is one.
     #[must_use]
     pub fn operators(&self, vhost: &str, queue: &str, kind: QueueType) -> Option<&Policy> {
-        // Operator policies for exchanges apply to queues, too. Older versions do the same, and all
-        // nodes have to agree.
-        let is_for = move |policy: &Policy| policy.apply_to == ApplyTo::Exchanges || policy.apply_to.includes(kind);
-        self.found(vhost, queue, move |policy| policy.operator && is_for(policy)).next()
+        self.found(vhost, queue, move |policy| policy.operator && policy.applies_to(kind)).next()
+    }
+
+    /// The policy or the operator policy that a queue would have if all policies followed this rule.
+    #[must_use]
+    pub fn winner_under(
+        &self,
+        matching: Matching,
+        operator: bool,
+        (vhost, queue): (&str, &str),
+        kind: QueueType,
+    ) -> Option<&Policy> {
+        self.found(vhost, queue, move |policy| policy.operator == operator && policy.applies_under(matching, kind))
+            .next()
     }
 
     /// The plan that policies give a queue. For `lasting` see [`Plan::unnamed`].
@@ -315,22 +325,11 @@ impl State {
         }
     }
 
-    /// Activates `dead-letter-strategy` in the individually set policies, where earlier versions accepted
-    /// it without effect. The nodes with a policy file do the same for theirs.
-    pub(super) fn activate_dead_letter_strategy(&mut self, changes: &mut Vec<Change>) {
-        let upgraded = self.policies.iter().map(|policy| {
-            let (vhost, name) = (policy.vhost.clone(), policy.name.clone());
-            let written = self.parameters.get(&ParameterKey { component: POLICY_COMPONENT.to_owned(), vhost, name });
-            let written = written.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
-            let keeps = written.is_some_and(|written| written["definition"]["dead-letter-strategy"] == "at-least-once");
-            Policy { keeps_dead_letters: keeps && !policy.operator, ..policy.clone() }
-        });
-        let upgraded: Vec<Policy> = upgraded.collect();
-        if upgraded.iter().any(|policy| policy.keeps_dead_letters) {
-            let revision = self.policies.revision.saturating_add(1);
-            let before = std::mem::replace(&mut self.policies, Policies::new(revision, upgraded));
-            self.report_rule_changes(&before, changes);
-        }
+    /// Replaces the policies with a new revision. The caller plans the queues again.
+    pub(super) fn replace_policies(&mut self, policies: Vec<Policy>, changes: &mut Vec<Change>) {
+        let revision = self.policies.revision.saturating_add(1);
+        let before = std::mem::replace(&mut self.policies, Policies::new(revision, policies));
+        self.report_rule_changes(&before, changes);
     }
 
     /// Drops policies that apply to no queue. The new revision makes a concurrent
@@ -352,9 +351,11 @@ impl State {
             let keeps = before.keeps_dead_letters(queue) != self.policies.keeps_dead_letters(queue);
             let distributes = before.distribution(queue) != self.policies.distribution(queue);
             let holds = before.disconnected_timeout(queue) != self.policies.disconnected_timeout(queue);
+            let overflows = before.overflow_matching(queue) != self.policies.overflow_matching(queue);
             // Other keys of its policy decide whether an archived queue stays local.
             let archives = before.archiving(queue).is_some() || self.policies.archiving(queue).is_some();
-            if aged || traced || pauses || keeps || distributes || holds || archives || deduplicates(queue) {
+            if aged || traced || pauses || keeps || distributes || holds || overflows || archives || deduplicates(queue)
+            {
                 changes.push(Change::Queue(*id));
             }
         }

@@ -54,6 +54,13 @@ impl PolicyChange {
         }
     }
 
+    /// The change without the settings that a catalog of this version does not store.
+    #[must_use]
+    pub fn for_version(self, version: u32) -> Self {
+        let set = self.set.into_iter().map(|(policy, written)| (policy.for_version(version), written));
+        Self { set: set.collect(), ..self }
+    }
+
     /// All policies after the change; `None` if they stay as they are. The first change always has a result, so that
     /// the revision shows that policies were applied.
     #[must_use]

@@ -3,8 +3,10 @@
 //! A stream follows RabbitMQ's rules unless it has the argument [`RULES`]. Topics of release 0.3.0 lack it, so an
 //! upgrade removes none of their records.
 
+use warren_policy::keys::{self, Key, Precedence};
 use warren_policy::measure;
 
+use super::arguments::queue_type;
 use super::streams::{CLEANUP_POLICY, is_stream};
 use super::value::{Arguments, Value};
 
@@ -40,9 +42,13 @@ pub fn age_argument(millis: u64) -> String {
     format!("{}s", millis.div_ceil(1_000).max(1))
 }
 
-/// The lower of two limits. Under Kafka's rules, no limit applies to a stream that is only compacted.
-fn lower(arguments: &Arguments, own: Option<u64>, policy: Option<u64>) -> Option<u64> {
-    own.into_iter().chain(policy).min().filter(|_| deletes(arguments) || !follows_kafka(arguments))
+/// The limit in force. Under Kafka's rules it is the lower one, because clients can change a topic's own limit, and no
+/// limit applies to a stream that is only compacted.
+fn in_force(key: &Key, arguments: &Arguments, own: Option<u64>, policy: Option<u64>) -> Option<u64> {
+    if follows_kafka(arguments) {
+        return Precedence::Lower.choose(policy, own).filter(|_| deletes(arguments));
+    }
+    key.in_force(queue_type(arguments), policy, own)
 }
 
 /// The age limit in force, in milliseconds. `policy` is the limit of the stream's policy.
@@ -52,14 +58,14 @@ pub fn max_age(arguments: &Arguments, policy: Option<u64>) -> Option<u64> {
     // Someone who edits exported definitions may have changed only `x-max-age`.
     let exact = text(arguments, "x-kafka-retention.ms").and_then(|millis| millis.parse().ok());
     let exact = exact.filter(|millis| follows_kafka(arguments) && rounded == Some(age_argument(*millis).as_str()));
-    lower(arguments, exact.or_else(|| measure::age(rounded?)), policy)
+    in_force(&keys::MAX_AGE, arguments, exact.or_else(|| measure::age(rounded?)), policy)
 }
 
 /// The size limit in force, in bytes. `policy` is the limit of the stream's policy.
 #[must_use]
 pub fn max_bytes(arguments: &Arguments, policy: Option<u64>) -> Option<u64> {
     let own = arguments.get(MAX_BYTES).and_then(Value::as_integer).and_then(|bytes| u64::try_from(bytes).ok());
-    lower(arguments, own, policy)
+    in_force(&keys::MAX_LENGTH_BYTES, arguments, own, policy)
 }
 
 #[cfg(test)]
@@ -78,6 +84,17 @@ mod tests {
         assert_eq!(max_age(&stream(&[exact, (MAX_AGE, "2s"), (RULES, KAFKA)]), None), Some(1_500));
         assert_eq!(max_age(&stream(&[exact, (MAX_AGE, "2s"), (RULES, KAFKA)]), Some(9)), Some(9));
         assert_eq!(max_age(&stream(&[exact, (MAX_AGE, "1h"), (RULES, KAFKA)]), None), Some(3_600_000));
+    }
+
+    #[test]
+    fn a_policy_extends_a_stream_but_not_a_topic() {
+        let limits = |pairs: &[(&str, &str)]| {
+            let mut arguments = stream(pairs);
+            arguments.insert(MAX_BYTES.to_owned(), Value::I64(7));
+            (max_age(&arguments, Some(9_000)), max_bytes(&arguments, Some(70)))
+        };
+        assert_eq!(limits(&[(MAX_AGE, "2s")]), (Some(9_000), Some(70)));
+        assert_eq!(limits(&[(MAX_AGE, "2s"), (RULES, KAFKA)]), (Some(2_000), Some(7)));
     }
 
     #[test]

@@ -61,6 +61,6 @@ impl Policies {
             return declared;
         }
         let policy = self.matching(&queue.vhost, &queue.name, queue.kind()).next();
-        policy.map_or(declared, |policy| declared.with(&policy.delayed_retry))
+        policy.map_or(declared, |policy| declared.with_policy(queue.kind(), &policy.delayed_retry))
     }
 }

@@ -2,7 +2,7 @@
 //! parameter, so that all nodes plan and limit queues alike, and take effect with version 9.
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas};
+use warren_policy::{Leaders, Matching, Placement, Plan, QueueType, Replicas};
 
 use super::arguments::queue_type;
 use super::command::{Command, DeclareQueue};
@@ -53,6 +53,8 @@ pub struct TopologyRules {
     pub denied_features: Vec<String>,
     /// The release of RabbitMQ that the cluster follows. It takes effect with version 10.
     pub semantics: Semantics,
+    /// The rule for policies that are set with RabbitMQ's keys, and name none. It takes effect with version 11.
+    pub policy_matching: Matching,
 }
 
 impl TopologyRules {
@@ -90,6 +92,12 @@ impl State {
     /// The rules in effect.
     pub(super) fn topology_rules(&self) -> TopologyRules {
         if self.supports(Capability::TopologyRules) { TopologyRules::stored(self) } else { TopologyRules::default() }
+    }
+
+    /// The rule for policies that are set with RabbitMQ's keys, and name none.
+    #[must_use]
+    pub fn policy_matching(&self) -> Matching {
+        self.topology_rules().policy_matching
     }
 
     /// Whether a change of this parameter changes the rules in effect.

@@ -1,23 +1,12 @@
 //! Streams (`x-queue-type: stream`): their valid properties and arguments. Error texts are those of
 //! RabbitMQ.
 
-use warren_policy::measure;
+use warren_policy::{QueueType, keys, measure};
 
 use super::arguments::QUEUE_ARGUMENTS;
 use super::command::DeclareQueue;
 use super::refusal::{Refusal, Resource};
 use super::value::{Arguments, Value};
-
-/// The arguments that streams support. RabbitMQ refuses all other queue arguments for them.
-const STREAM_ARGUMENTS: &[&str] = &[
-    "x-queue-type",
-    "x-queue-leader-locator",
-    "x-max-length-bytes",
-    "x-max-age",
-    "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes",
-    "x-initial-cluster-size",
-];
 
 /// RabbitMQ's limit of `x-stream-max-segment-size-bytes`.
 const MAX_SEGMENT: i64 = 3_000_000_000;
@@ -99,7 +88,8 @@ pub(super) fn check(declare: &DeclareQueue) -> Result<(), Refusal> {
 /// Checks the arguments of a stream.
 pub(super) fn check_arguments(resource: &Resource, arguments: &Arguments) -> Result<(), Refusal> {
     for (key, value) in arguments {
-        if QUEUE_ARGUMENTS.contains(&key.as_str()) && !STREAM_ARGUMENTS.contains(&key.as_str()) {
+        // Later arguments are checked only from the version that has introduced them.
+        if QUEUE_ARGUMENTS.contains(&key.as_str()) && keys::refuses_argument(QueueType::Stream, key) {
             return Err(Refusal::Argument(format!(
                 "invalid arg '{key}' for {resource} of queue type rabbit_stream_queue"
             )));

@@ -88,6 +88,7 @@ impl State {
                 self.remove_unchecked_taps();
                 self.bind_prefixed_subscriptions(changes);
             }
+            let records_keys = !self.supports(Capability::PolicyMatching) && Capability::PolicyMatching.is_in(to);
             let followed_4_3 = self.follows_4_3();
             self.version = to;
             self.report_semantics(followed_4_3, changes);
@@ -98,13 +99,18 @@ impl State {
                 self.activate_dead_letter_strategy(changes);
                 self.regroup(changes);
             }
+            if records_keys {
+                self.record_typed_keys(changes);
+            }
             self.create_event_exchanges(changes);
             if self.supports(Capability::WitnessNodes) {
                 self.drain_witnesses();
             }
             // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.
             changes.push(Change::Policies);
-            let affected = self.queues.iter().filter(|(_, queue)| changes_format || queue.hidden_queue_of.is_some());
+            let reorders_returns = records_keys && self.follows_4_3();
+            let is_affected = |queue: &Queue| changes_format || reorders_returns || queue.hidden_queue_of.is_some();
+            let affected = self.queues.iter().filter(|(_, queue)| is_affected(queue));
             changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.
             self.replan_all(changes);

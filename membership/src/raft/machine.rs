@@ -11,7 +11,6 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
-use warren_replication::capability::FORMAT_5;
 use warren_replication::types::Process;
 
 use super::history::History;
@@ -153,7 +152,8 @@ pub(crate) struct Machine {
     snapshots: Arc<Snapshots>,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    is_format_5: bool,
+    /// The catalog version that the data directory is marked with.
+    marked_version: u32,
 }
 
 impl Machine {
@@ -168,7 +168,7 @@ impl Machine {
             None => Default::default(),
         };
         let mut machine =
-            Self { core, snapshots, last_applied: None, membership: StoredMembership::default(), is_format_5: false };
+            Self { core, snapshots, last_applied: None, membership: StoredMembership::default(), marked_version: 0 };
         machine.adopt(meta, state);
         Ok(machine)
     }
@@ -180,10 +180,11 @@ impl Machine {
 
     /// Makes earlier releases refuse the data directory, once they could not read its catalog.
     fn mark_format(&mut self) -> Result<(), StorageError> {
-        if !self.is_format_5 && self.core.catalog.state().version() >= FORMAT_5 {
-            unblocked(|| self.core.database.mark_format_5())
+        let version = self.core.catalog.state().version();
+        if version > self.marked_version {
+            unblocked(|| self.core.database.mark_catalog_version(version))
                 .map_err(|error| openraft::StorageIOError::write_state_machine(openraft::AnyError::new(&error)))?;
-            self.is_format_5 = true;
+            self.marked_version = version;
         }
         Ok(())
     }

@@ -46,6 +46,15 @@ impl Codec for AllFormats {
         }
     }
 
+    fn payload_size(&self, message: &Message) -> u64 {
+        let payload = match message.envelope.format() {
+            Format::AMQP_10 => amqp10::bare_message(&message.body),
+            Format::MQTT => mqtt::Publication::parse(&message.body).map(|publication| publication.payload),
+            _ => None,
+        };
+        payload.unwrap_or(&message.body).len() as u64
+    }
+
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]) {
         amqp10::annotate(message, annotations);
     }

@@ -42,6 +42,12 @@ pub trait Codec: Debug + Sync + 'static {
     /// Whether the publisher has set a priority. An envelope does not distinguish 0 from none.
     fn has_priority(&self, message: &Message) -> bool;
 
+    /// The bytes of a message that count towards a queue's `x-max-length-bytes`. The body of some formats also holds
+    /// metadata, which RabbitMQ does not count.
+    fn payload_size(&self, message: &Message) -> u64 {
+        message.body.len() as u64
+    }
+
     /// Adds or replaces annotations.
     fn annotate(&self, message: &mut Message, annotations: &[Annotation]);
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use warren_replication::types::Durability;
 
 use super::distribution::Distribution;
+use super::keys::policy_key;
 use super::limits::{Limits, Overflow};
 use super::link::Link;
 use super::measure;
@@ -30,6 +31,26 @@ pub enum Setting {
     Text(String),
     /// `["a", "b"]`
     List(Vec<String>),
+}
+
+impl Setting {
+    fn is(&self, word: &str) -> bool {
+        matches!(self, Self::Text(text) if text == word)
+    }
+
+    fn text(&self) -> Option<String> {
+        if let Self::Text(text) = self { Some(text.clone()) } else { None }
+    }
+
+    /// The value, if it is a non-negative number.
+    fn number(&self) -> Option<u64> {
+        if let Self::Number(number) = self { u64::try_from(*number).ok() } else { None }
+    }
+
+    /// Like [`Self::number`], for a count that never reaches `u32::MAX`.
+    fn count(&self) -> Option<u32> {
+        self.number().map(|number| u32::try_from(number).unwrap_or(u32::MAX))
+    }
 }
 
 impl fmt::Display for Setting {
@@ -62,67 +83,13 @@ pub(super) struct PolicySettings {
     pub(super) archiving: Option<Archiving>,
 }
 
-/// Keys that are accepted but have no effect, each with the reason.
-const IGNORED: &[(&str, &str)] = &[
-    ("ha-sync-batch-size", "mirrors synchronize while the queue stays available"),
-    ("max-in-memory-bytes", "all queues on a node share its memory, and every message is in the log"),
-    ("max-in-memory-length", "all queues on a node share its memory, and every message is in the log"),
-    ("queue-mode", "every queue stores its messages in the log and keeps few of them in memory"),
-    ("queue-version", "all queues use the same storage format"),
-    ("stream-filter-size-bytes", "stream filters are exact and need no Bloom filter"),
-    ("stream-max-segment-size-bytes", "streams are not stored in segments"),
-];
-
 /// Keys for the number of members of a queue that is replicated because of its type.
 const GROUP_SIZES: &[&str] = &["initial-cluster-size", "quorum-initial-group-size", "target-group-size"];
-
-/// The other keys that have an effect.
-const ACTIVE: &[&str] = &[
-    "ha-mode",
-    "ha-params",
-    "ha-sync-mode",
-    "ha-promote-on-shutdown",
-    "ha-promote-on-failure",
-    "queue-master-locator",
-    "queue-leader-locator",
-    "message-ttl",
-    "expires",
-    "max-length",
-    "max-length-bytes",
-    "delivery-limit",
-    "overflow",
-    "dead-letter-exchange",
-    "dead-letter-routing-key",
-    "dead-letter-strategy",
-    "consumer-timeout",
-    "consumer-disconnected-timeout",
-    "delayed-retry-type",
-    "delayed-retry-min",
-    "delayed-retry-max",
-    "delayed-retry-multiplier",
-    "trace",
-    "message-groups",
-    "message-group-key",
-    "partitions",
-    "archive",
-    "local-bytes",
-    "alternate-exchange",
-    "max-age",
-    "federation-upstream",
-    "federation-upstream-set",
-    "federation-upstream-pattern",
-];
-
-/// Every key that a definition accepts. A key without effect comes with the reason.
-pub fn definition_keys() -> impl Iterator<Item = (&'static str, Option<&'static str>)> {
-    let active = ACTIVE.iter().chain(GROUP_SIZES).map(|key| (*key, None));
-    active.chain(IGNORED.iter().map(|(key, reason)| (*key, Some(*reason))))
-}
 
 /// The keys of a definition that have no effect in Warren, each with the reason.
 pub fn idle(definition: &Definition) -> impl Iterator<Item = (&str, &'static str)> {
     definition.keys().filter_map(|key| {
-        let reason = IGNORED.iter().find(|(idle, _)| idle == key).map(|(_, reason)| *reason);
+        let reason = policy_key(key)?.ignored_because;
         let counted = definition.contains_key("ha-mode") && GROUP_SIZES.contains(&key.as_str());
         Some((key.as_str(), reason.or(counted.then_some("`ha-mode` sets the number of replicas"))?))
     })
@@ -154,77 +121,47 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
         return Err(invalid_key(second, &format!("cannot be combined with {first}")));
     }
     for (key, value) in definition {
+        check(key, value)?;
         match key.as_str() {
-            unknown if !definition_keys().any(|(known, _)| known == unknown) => {
-                return Err(invalid_key(key, "is not recognised: there is no such policy key"));
-            }
-            "ha-sync-mode" => {
-                one_of(key, value, &["automatic", "manual"])?;
-                if is_text(value, "manual") {
-                    synchronization = Synchronization::Manual;
-                }
-            }
-            "ha-promote-on-shutdown" => {
-                one_of(key, value, &["when-synced", "always"])?;
-                unclean_after_stop = is_text(value, "always").then_some(0);
-            }
-            "ha-promote-on-failure" => {
-                one_of(key, value, &["when-synced", "always"])?;
-                unclean_after = is_text(value, "always").then_some(UNCLEAN_AFTER);
-            }
+            "ha-sync-mode" if value.is("manual") => synchronization = Synchronization::Manual,
+            "ha-promote-on-shutdown" => unclean_after_stop = value.is("always").then_some(0),
+            "ha-promote-on-failure" => unclean_after = value.is("always").then_some(UNCLEAN_AFTER),
             "queue-master-locator" | "queue-leader-locator" => {
-                one_of(key, value, &["client-local", "balanced", "least-leaders", "min-masters", "random"])?;
-                leaders = Some(if is_text(value, "client-local") { Leaders::ClientLocal } else { Leaders::Balanced });
+                leaders = Some(if value.is("client-local") { Leaders::ClientLocal } else { Leaders::Balanced });
             }
-            size if GROUP_SIZES.contains(&size) => {
-                let count = u32::try_from(number(key, value)?).unwrap_or(u32::MAX);
-                members = members.max(Some(count.max(1)));
-            }
-            "message-ttl" => limits.message_ttl = Some(number(key, value)?),
-            "expires" => limits.expires = Some(number(key, value)?.max(1)),
-            "max-length" => limits.max_length = Some(number(key, value)?),
-            "max-length-bytes" => limits.max_length_bytes = Some(number(key, value)?),
+            size if GROUP_SIZES.contains(&size) => members = members.max(value.count().map(|count| count.max(1))),
+            "message-ttl" => limits.message_ttl = value.number(),
+            "expires" => limits.expires = value.number(),
+            "max-length" => limits.max_length = value.number(),
+            "max-length-bytes" => limits.max_length_bytes = value.number(),
             // A negative limit means none, which is the default here.
-            "delivery-limit" if matches!(value, Setting::Number(..0)) => {}
-            "delivery-limit" => {
-                limits.delivery_limit = Some(u32::try_from(number(key, value)?).unwrap_or(u32::MAX));
-            }
-            "overflow" => {
-                let known = [Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDlx];
-                one_of(key, value, &known.map(Overflow::as_str))?;
-                limits.overflow = known.into_iter().find(|overflow| is_text(value, overflow.as_str()));
-            }
-            "dead-letter-exchange" => limits.dead_letter_exchange = Some(text(key, value)?),
-            "dead-letter-routing-key" => limits.dead_letter_routing_key = Some(text(key, value)?),
-            "dead-letter-strategy" => {
-                one_of(key, value, &["at-most-once", "at-least-once"])?;
-                meaning.keeps_dead_letters = is_text(value, "at-least-once");
-            }
-            "consumer-timeout" => meaning.consumer_timeout = Some(number(key, value)?),
-            "consumer-disconnected-timeout" => meaning.disconnected_timeout = Some(number(key, value)?),
+            "delivery-limit" => limits.delivery_limit = value.count(),
+            "overflow" => limits.overflow = value.text().as_deref().and_then(Overflow::parse),
+            "dead-letter-exchange" => limits.dead_letter_exchange = value.text(),
+            "dead-letter-routing-key" => limits.dead_letter_routing_key = value.text(),
+            "dead-letter-strategy" => meaning.keeps_dead_letters = value.is("at-least-once"),
+            "consumer-timeout" => meaning.consumer_timeout = value.number(),
+            "consumer-disconnected-timeout" => meaning.disconnected_timeout = value.number(),
             "delayed-retry-type" => {
-                one_of(key, value, &RetryType::ALL.map(RetryType::as_str))?;
-                meaning.delayed_retry.kind = RetryType::ALL.into_iter().find(|kind| is_text(value, kind.as_str()));
+                meaning.delayed_retry.kind = RetryType::ALL.into_iter().find(|kind| value.is(kind.as_str()));
             }
-            "delayed-retry-min" => meaning.delayed_retry.min = Some(number(key, value)?),
-            "delayed-retry-max" => meaning.delayed_retry.max = Some(number(key, value)?),
-            "delayed-retry-multiplier" => meaning.delayed_retry.multiplier = Some(number(key, value)?),
-            "trace" => meaning.trace = flag(key, value)?,
-            "message-groups" => message_groups = Some(flag(key, value)?),
-            "message-group-key" => group_key = Some(text(key, value)?),
-            "partitions" => partitions = Some(number(key, value)?.cast_signed()),
-            "archive" => archive = flag(key, value)?,
-            "local-bytes" => local_bytes = Some(size(key, value)?),
-            "alternate-exchange" => meaning.alternate_exchange = Some(text(key, value)?),
-            "max-age" => {
-                let age = measure::age(&text(key, value)?);
-                let expected =
-                    || invalid_key(key, &format!("is {value}, expected a number and Y, M, D, h, m or s: \"7D\""));
-                meaning.max_age = Some(age.ok_or_else(expected)?);
-            }
-            "federation-upstream" => meaning.link = Some(Link::Upstream(text(key, value)?)),
-            "federation-upstream-set" => meaning.link = Some(Link::UpstreamSet(text(key, value)?)),
-            "federation-upstream-pattern" => meaning.link = Some(Link::UpstreamPattern(text(key, value)?)),
+            "delayed-retry-min" => meaning.delayed_retry.min = value.number(),
+            "delayed-retry-max" => meaning.delayed_retry.max = value.number(),
+            "delayed-retry-multiplier" => meaning.delayed_retry.multiplier = value.number(),
+            "trace" => meaning.trace = *value == Setting::Flag(true),
+            "message-groups" => message_groups = Some(*value == Setting::Flag(true)),
+            "message-group-key" => group_key = value.text(),
+            "partitions" => match value {
+                Setting::Number(count) => partitions = Some(*count),
+                _ => return Err(invalid_key(key, &format!("is {value}, expected a number"))),
+            },
+            "archive" => archive = *value == Setting::Flag(true),
+            "local-bytes" => local_bytes = value.number().or_else(|| measure::bytes(&value.text()?)),
+            "alternate-exchange" => meaning.alternate_exchange = value.text(),
+            "max-age" => meaning.max_age = value.text().as_deref().and_then(measure::age),
+            "federation-upstream" => meaning.link = value.text().map(Link::Upstream),
+            "federation-upstream-set" => meaning.link = value.text().map(Link::UpstreamSet),
+            "federation-upstream-pattern" => meaning.link = value.text().map(Link::UpstreamPattern),
             // `ha-mode` and `ha-params` are read below; the remaining keys have no effect.
             _ => {}
         }
@@ -254,9 +191,6 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
             unclean_after_stop,
         })
     });
-    if meaning.delayed_retry.multiplier == Some(0) {
-        return Err(invalid_key("delayed-retry-multiplier", "is 0, expected at least 1"));
-    }
     meaning.distribution = Distribution::new(message_groups, group_key.as_deref(), partitions)
         .map_err(|(key, problem)| invalid_key(key, &problem))?;
     meaning.archiving = Archiving::new(archive, local_bytes).map_err(|(key, problem)| invalid_key(key, problem))?;
@@ -279,45 +213,12 @@ fn replicas(mode: &Setting, params: Option<&Setting>) -> Result<Replicas, Policy
     }
 }
 
-fn is_text(value: &Setting, text: &str) -> bool {
-    matches!(value, Setting::Text(value) if value == text)
-}
-
-fn one_of(key: &str, value: &Setting, known: &[&str]) -> Result<(), PolicyError> {
-    if matches!(value, Setting::Text(text) if known.contains(&text.as_str())) {
-        return Ok(());
-    }
-    let known: Vec<String> = known.iter().map(|name| format!("{name:?}")).collect();
-    Err(invalid_key(key, &format!("is {value}, expected {}", known.join(" or "))))
-}
-
-fn flag(key: &str, value: &Setting) -> Result<bool, PolicyError> {
-    match value {
-        Setting::Flag(flag) => Ok(*flag),
-        _ => Err(invalid_key(key, &format!("is {value}, expected true or false"))),
-    }
-}
-
-fn number(key: &str, value: &Setting) -> Result<u64, PolicyError> {
-    match value {
-        Setting::Number(n) => u64::try_from(*n).ok(),
-        _ => None,
-    }
-    .ok_or_else(|| invalid_key(key, &format!("is {value}, expected a non-negative number")))
-}
-
-fn size(key: &str, value: &Setting) -> Result<u64, PolicyError> {
-    match value {
-        Setting::Text(text) => measure::bytes(text),
-        _ => number(key, value).ok(),
-    }
-    .ok_or_else(|| invalid_key(key, &format!("is {value}, expected a number of bytes or a size such as \"1GB\"")))
-}
-
-fn text(key: &str, value: &Setting) -> Result<String, PolicyError> {
-    match value {
-        Setting::Text(text) => Ok(text.clone()),
-        _ => Err(invalid_key(key, &format!("is {value}, expected a string"))),
+/// Checks a key and its value against the table of keys.
+fn check(name: &str, value: &Setting) -> Result<(), PolicyError> {
+    match policy_key(name).and_then(|key| key.values) {
+        None => Err(invalid_key(name, "is not recognised: there is no such policy key")),
+        Some(values) if values.accepts(value) => Ok(()),
+        Some(values) => Err(invalid_key(name, &format!("is {value}, expected {values}"))),
     }
 }
 

@@ -4,6 +4,7 @@
 //! A [`Policy`] is an operator's validated configuration. [`Policy::plan`] and [`Plan::unnamed`] derive the [`Plan`]
 //! that the catalog stores with each queue. The catalog decides whether a policy's pattern matches a queue's name.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -13,8 +14,10 @@ mod archiving;
 mod counts;
 mod definition;
 mod distribution;
+pub mod keys;
 mod limits;
 mod link;
+mod matching;
 pub mod measure;
 mod prepared;
 mod retry;
@@ -25,10 +28,11 @@ mod to_definition;
 mod validate;
 
 pub use archiving::Archiving;
-pub use definition::{Definition, Setting, definition_keys, idle};
+pub use definition::{Definition, Setting, idle};
 pub use distribution::{Distribution, PARTITIONS};
 pub use limits::{Limits, Overflow};
 pub use link::{Link, RemoteSource};
+pub use matching::{Matching, typed_keys};
 pub use prepared::{End, Prepared, PreparedSource};
 pub use retry::{DelayedRetry, RetryType};
 pub use sites::{Credentials, MultiActiveSource, Scope, Site, Sites};
@@ -84,6 +88,10 @@ pub struct Policy {
     pub distribution: Distribution,
     /// Set if its queues are archived in the bucket.
     pub archiving: Option<Archiving>,
+    /// Whether it matches queues whose type lacks one of its `typed_keys`.
+    pub matching: Matching,
+    /// Those of its keys that some type of queue lacks in RabbitMQ, including keys without effect.
+    pub typed_keys: BTreeSet<String>,
 }
 
 /// Which resources a policy applies to.
@@ -150,6 +158,19 @@ pub enum QueueType {
 }
 
 impl QueueType {
+    /// All types.
+    pub const ALL: [Self; 3] = [Self::Classic, Self::Quorum, Self::Stream];
+
+    /// The term for queues of this type.
+    #[must_use]
+    pub const fn plural(self) -> &'static str {
+        match self {
+            Self::Classic => "classic queues",
+            Self::Quorum => "quorum queues",
+            Self::Stream => "streams",
+        }
+    }
+
     /// The value of `x-queue-type`.
     #[must_use]
     pub const fn name(self) -> &'static str {

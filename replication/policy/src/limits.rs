@@ -6,6 +6,7 @@ use std::fmt;
 use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::keys;
 use super::measure::{bytes, millis};
 use super::retry::{DelayedRetry, RetryType};
 
@@ -31,7 +32,7 @@ pub struct Limits {
 }
 
 /// `overflow`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Overflow {
     /// The oldest messages are dropped.
@@ -43,22 +44,18 @@ pub enum Overflow {
 }
 
 impl Limits {
-    /// Combines these limits with an operator policy's. The lower of two numbers applies, the operator's `overflow`
-    /// takes precedence, and a limit that only one of them sets applies too.
+    /// Combines these limits with an operator policy's.
     #[must_use]
     pub fn under(&self, operator: &Self) -> Self {
-        fn lower<T: Ord + Copy>(a: Option<T>, b: Option<T>) -> Option<T> {
-            a.into_iter().chain(b).min()
-        }
         Self {
-            message_ttl: lower(self.message_ttl, operator.message_ttl),
-            expires: lower(self.expires, operator.expires),
-            max_length: lower(self.max_length, operator.max_length),
-            max_length_bytes: lower(self.max_length_bytes, operator.max_length_bytes),
-            overflow: operator.overflow.or(self.overflow),
+            message_ttl: keys::MESSAGE_TTL.under_operator(self.message_ttl, operator.message_ttl),
+            expires: keys::EXPIRES.under_operator(self.expires, operator.expires),
+            max_length: keys::MAX_LENGTH.under_operator(self.max_length, operator.max_length),
+            max_length_bytes: keys::MAX_LENGTH_BYTES.under_operator(self.max_length_bytes, operator.max_length_bytes),
+            overflow: keys::OVERFLOW.under_operator(self.overflow, operator.overflow),
             dead_letter_exchange: self.dead_letter_exchange.clone(),
             dead_letter_routing_key: self.dead_letter_routing_key.clone(),
-            delivery_limit: lower(self.delivery_limit, operator.delivery_limit),
+            delivery_limit: keys::DELIVERY_LIMIT.under_operator(self.delivery_limit, operator.delivery_limit),
         }
     }
 
@@ -83,6 +80,12 @@ impl Limits {
 }
 
 impl Overflow {
+    /// The behaviour with this name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::DropHead, Self::RejectPublish, Self::RejectPublishDlx].into_iter().find(|known| known.as_str() == name)
+    }
+
     /// The name in policies and arguments.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

@@ -3,8 +3,10 @@
 use serde::{Deserialize, Serialize};
 use warren_replication::types::Span;
 
+use super::{QueueType, keys};
+
 /// `delayed-retry-type`: which returned messages are delayed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RetryType {
     /// None.
@@ -56,15 +58,14 @@ impl DelayedRetry {
         *self == Self::default()
     }
 
-    /// Combines these settings with others. The lower of two numbers applies, and the type of `self` takes precedence.
+    /// The settings in force for a queue of this type, whose arguments have these settings.
     #[must_use]
-    pub fn with(&self, others: &Self) -> Self {
-        let lower = |one: Option<u64>, other| one.into_iter().chain(other).min();
+    pub fn with_policy(&self, kind: QueueType, policy: &Self) -> Self {
         Self {
-            kind: self.kind.or(others.kind),
-            min: lower(self.min, others.min),
-            max: lower(self.max, others.max),
-            multiplier: lower(self.multiplier, others.multiplier),
+            kind: keys::DELAYED_RETRY_TYPE.in_force(kind, policy.kind, self.kind),
+            min: keys::DELAYED_RETRY_MIN.in_force(kind, policy.min, self.min),
+            max: keys::DELAYED_RETRY_MAX.in_force(kind, policy.max, self.max),
+            multiplier: keys::DELAYED_RETRY_MULTIPLIER.in_force(kind, policy.multiplier, self.multiplier),
         }
     }
 

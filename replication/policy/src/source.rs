@@ -9,7 +9,7 @@ use super::limits::{ByteSize, LimitsSource, Millis};
 use super::link::RemoteSource;
 use super::prepared::PreparedSource;
 use super::sites::MultiActiveSource;
-use super::{ApplyTo, Synchronization};
+use super::{ApplyTo, Matching, Synchronization};
 
 /// One `[[policy]]` table, with the key names of the file.
 #[derive(Debug, Default, Deserialize)]
@@ -28,6 +28,9 @@ pub struct PolicySource {
     /// `all` (default), `exchanges`, `queues`, or queues of one type.
     #[serde(default)]
     pub apply_to: ApplyToSource,
+    /// `warren` (default) or `rabbitmq`.
+    #[serde(default)]
+    pub matching: Matching,
     /// `mirror`, `primary-backup`, `remote` or `multi-active`. Without a mode, the policy does not affect the placement
     /// of queues.
     #[serde(default)]

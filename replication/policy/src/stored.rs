@@ -2,10 +2,12 @@
 //! several versions read it. All settings added after the first version are therefore in an enum variant that the first
 //! version cannot decode. A node of that version then waits for its upgrade, and never misreads a policy.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use warren_replication::capability::Capability;
 
-use super::{ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Mode, Policy, Prepared, Sites};
+use super::{ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Matching, Mode, Policy, Prepared, Sites};
 
 /// The fields of the first version, in their order.
 #[derive(Serialize, Deserialize)]
@@ -55,6 +57,10 @@ enum Further {
     DisconnectedTimeout(u64),
     /// Since version 10 of the catalog.
     Archiving(Archiving),
+    /// Since version 11 of the catalog.
+    MatchesAsRabbitMq,
+    /// Since version 11 of the catalog.
+    TypedKeys(BTreeSet<String>),
 }
 
 impl From<Policy> for Stored {
@@ -72,6 +78,8 @@ impl From<Policy> for Stored {
             policy.waits_for_slow_replicas.then_some(Further::WaitsForSlowReplicas),
             policy.disconnected_timeout.map(Further::DisconnectedTimeout),
             policy.archiving.map(Further::Archiving),
+            (policy.matching == Matching::RabbitMq).then_some(Further::MatchesAsRabbitMq),
+            (!policy.typed_keys.is_empty()).then_some(Further::TypedKeys(policy.typed_keys)),
         ];
         let further: Vec<Further> = further.into_iter().flatten().collect();
         let link = match policy.link {
@@ -133,6 +141,8 @@ impl From<Stored> for Policy {
                 Further::DisconnectedTimeout(timeout) => policy.disconnected_timeout = Some(timeout),
                 Further::Distribution(distribution) => policy.distribution = distribution,
                 Further::Archiving(archiving) => policy.archiving = Some(archiving),
+                Further::MatchesAsRabbitMq => policy.matching = Matching::RabbitMq,
+                Further::TypedKeys(keys) => policy.typed_keys = keys,
             }
         }
         policy
@@ -144,7 +154,10 @@ impl Policy {
     /// them would reject a working policy file during an upgrade.
     #[must_use]
     pub fn for_version(self, version: u32) -> Self {
+        // Under Warren's rule, the keys only serve explanations.
+        let has_keys = self.matching == Matching::RabbitMq || Capability::PolicyMatching.is_in(version);
         Self {
+            typed_keys: if has_keys { self.typed_keys } else { BTreeSet::new() },
             keeps_dead_letters: self.keeps_dead_letters && Capability::DeadLetterStrategy.is_in(version),
             allows_single_copy: self.allows_single_copy && Capability::QuorumOverrides.is_in(version),
             ..self
@@ -156,6 +169,9 @@ impl Policy {
     pub fn version(&self) -> u32 {
         let typed = matches!(self.apply_to, ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams);
         match Stored::from(self.clone()).link {
+            _ if self.matching == Matching::RabbitMq || !self.typed_keys.is_empty() => {
+                Capability::PolicyMatching.since()
+            }
             _ if self.archiving.is_some() => Capability::Archives.since(),
             _ if self.waits_for_slow_replicas || self.disconnected_timeout.is_some() => 10,
             _ if self.allows_single_copy => 9,

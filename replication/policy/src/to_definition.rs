@@ -100,10 +100,10 @@ impl Mirror {
     }
 }
 
-/// An age, as RabbitMQ's streams write it.
+/// An age, as RabbitMQ's streams write it. It is rounded up, so that no message is removed sooner.
 fn age(millis: u64) -> String {
     let (unit, name) = AGES.into_iter().find(|(unit, _)| millis.is_multiple_of(*unit)).unwrap_or((1_000, 's'));
-    format!("{}{name}", (millis / unit).max(1))
+    format!("{}{name}", millis.div_ceil(unit).max(1))
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! Validates a parsed policy. Errors name the key, so that the caller can point at its line.
 
+use std::collections::BTreeSet;
+
 use warren_replication::types::Lag;
 
 use super::definition::{self, Definition, PolicySettings};
 use super::distribution::Distribution;
 use super::limits::{Limits, LimitsSource, Millis};
 use super::link::{Link, RemoteSource};
+use super::matching::typed_keys;
 use super::prepared::{self, Prepared, PreparedSource};
 use super::sites::{MultiActiveSource, Scope, Sites};
 use super::source::{
@@ -70,6 +73,7 @@ impl TryFrom<PolicySource> for Policy {
             return invalid(key, "cannot be combined with `definition`: move the key into the definition");
         }
         let is_definition_empty = source.definition.as_ref().is_none_or(Definition::is_empty);
+        let written_keys = source.definition.as_ref().map(|definition| typed_keys(definition.keys()));
         let slow_replicas = [
             source.mirror.as_ref().map(|it| it.slow_replicas),
             source.primary_backup.as_ref().map(|it| it.slow_replicas),
@@ -108,6 +112,9 @@ impl TryFrom<PolicySource> for Policy {
                 if delayed_retry.multiplier == Some(0) {
                     return invalid("limits.delayed-retry-multiplier", "must be at least 1");
                 }
+                if limits.expires.is_some_and(|expires| expires.0 == 0) {
+                    return invalid("limits.expires", "must be at least 1 ms; without the key, queues never expire");
+                }
                 PolicySettings {
                     mode: mode(name, source.mirror, source.primary_backup)?,
                     link,
@@ -145,7 +152,9 @@ impl TryFrom<PolicySource> for Policy {
         }
         let is_single =
             matches!(&meaning.mode, Some(Mode::Mirror(mirror)) if mirror.min_in_sync == MinInSync::Count(1));
-        Ok(Self {
+        let mut policy = Self {
+            matching: source.matching,
+            typed_keys: BTreeSet::new(),
             allows_single_copy: is_single && !has_definition && !source.operator,
             waits_for_slow_replicas,
             name: source.name,
@@ -167,7 +176,9 @@ impl TryFrom<PolicySource> for Policy {
             keeps_dead_letters: meaning.keeps_dead_letters,
             distribution: meaning.distribution,
             archiving: meaning.archiving,
-        })
+        };
+        policy.typed_keys = written_keys.unwrap_or_else(|| typed_keys(policy.evident_definition().keys()));
+        Ok(policy)
     }
 }
 

@@ -18,19 +18,13 @@ use crate::step::{Action, PublishedBlock, Terms};
 use crate::types::{Confirm, Offset, Session, SessionKind};
 
 impl Terms {
-    /// Reserves capacity for the message. If the message is refused, returns whether it is kept for dead-lettering.
-    fn refuse(&mut self, message: &Message) -> Option<bool> {
+    /// Reserves room for the `nth` message. If the message is refused, returns whether it is kept for dead-lettering.
+    fn refuse(&mut self, nth: usize, message: &Message) -> Option<bool> {
         if self.refuses_batches && message.span() > 1 {
             return Some(false);
         }
-        let (messages, bytes) = self.room.as_mut()?;
-        let body = message.body.len() as u64;
-        if *messages > 0 && *bytes >= body {
-            *messages -= 1;
-            *bytes -= body;
-            return None;
-        }
-        Some(self.keep)
+        let fits = self.room.as_mut()?.take(self.payload_sizes.get(nth).copied().unwrap_or(0));
+        (!fits).then_some(self.keep)
     }
 }
 
@@ -159,15 +153,20 @@ impl Leader {
             None => Verdict::New,
         };
         let refusal = match verdict {
+            Verdict::New if terms.refused_from.is_some_and(|first| nth >= first) => Some(false),
             Verdict::New if !is_duplicate && terms.misrouted.contains(&nth) => Some(false),
             // The source of a move keeps a refused message and retries it, so each dead letter would be another copy.
             Verdict::New if !is_duplicate => {
-                terms.refuse(&message).map(|keep| keep && !is_moved && !session.is_mover())
+                terms.refuse(nth, &message).map(|keep| keep && !is_moved && !session.is_mover())
             }
             Verdict::Fenced | Verdict::OutOfOrder | Verdict::NoTransaction => Some(false),
             _ => None,
         };
         if let Some(keep) = refusal {
+            if session.kind == SessionKind::Move {
+                // A smaller message that still fits would overtake this one.
+                terms.refused_from = Some(nth);
+            }
             taken.refuse(run.1);
             return self.builder.refuse(session, floor, run, keep.then_some(message));
         }

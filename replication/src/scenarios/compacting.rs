@@ -260,7 +260,7 @@ fn proposal(node: &mut Node, (what, at, count): (u8, u64, u64)) -> Proposal {
             let sequence = node.published;
             let keys = vec![vec![(Key::from(at), 1_000)]];
             let terms = Terms {
-                room: (count == 0).then_some((0, 0)),
+                room: (count == 0).then(crate::room::Room::default),
                 keep: at % 2 == 0,
                 keys: if at % 7 == 0 { keys } else { Vec::new() },
                 max_keys: 3,

@@ -1,6 +1,7 @@
 //! Publishing: the log, sessions, deduplication keys and origins (§3, §4.8).
 
 use super::*;
+use crate::room::Room;
 
 /// §4.1: in the steady state every mirror and the store get the same bytes, encoded once, in one
 /// message per entry.
@@ -100,7 +101,7 @@ fn a_repeated_publish_is_refused_only_once_the_refusal_is_committed() {
     let mut leader = Harness::leader(&[A], 1);
     let without_room = || match publish(1, 0, &[1]) {
         Proposal::Publish { session, floor, prev, messages, .. } => {
-            let terms = Some(Box::new(Terms { room: Some((0, 0)), ..Terms::default() }));
+            let terms = Some(Box::new(Terms { room: Some(Room::default()), ..Terms::default() }));
             Proposal::Publish { session, floor, prev, messages, terms }
         }
         other => other,
@@ -118,7 +119,11 @@ fn a_refused_publish_stays_refused() {
     let mut leader = Harness::leader(&[A], 1);
     let on_terms = |proposal: Proposal, keep: bool| match proposal {
         Proposal::Publish { session, floor, prev, messages, .. } => {
-            let terms = Some(Box::new(Terms { room: Some((1, 100)), keep, ..Terms::default() }));
+            let terms = Some(Box::new(Terms {
+                room: Some(Room { messages: 1, bytes: 100, ..Room::default() }),
+                keep,
+                ..Terms::default()
+            }));
             Proposal::Publish { session, floor, prev, messages, terms }
         }
         other => other,

@@ -13,11 +13,12 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
     DBRecoveryMode, ErrorKind, ReadOptions, WaitForCompactOptions,
 };
+use warren_replication::capability;
 use warren_replication::types::{Boot, Incarnation, NodeId};
 
 use crate::LogStore;
 use crate::error::{StoreError, is_table_damage};
-use crate::identity::{self, ClusterId, FORMAT_4, FORMAT_5, Identity};
+use crate::identity::{self, ClusterId, FORMAT_4, FORMAT_5, FORMAT_6, Identity};
 use crate::logs::{Logs, load_extents};
 use crate::probe::DiskProbe;
 use crate::segments::{self, Reclaimer, Segments};
@@ -304,13 +305,18 @@ impl Database {
         self.confirmed.load(Relaxed)
     }
 
-    /// Makes releases that cannot read storage format 5 refuse the directory.
+    /// Makes the releases that cannot read a catalog of this version refuse the directory.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn mark_format_5(&self) -> Result<(), StoreError> {
+    pub fn mark_catalog_version(&self, version: u32) -> Result<(), StoreError> {
+        let format = match version {
+            ..capability::FORMAT_5 => return Ok(()),
+            capability::FORMAT_5 => FORMAT_5,
+            capability::FORMAT_6.. => FORMAT_6,
+        };
         self.allow_format_4();
-        self.logs.mark_format(&mut self.logs.writer.lock(), FORMAT_5)
+        self.logs.mark_format(&mut self.logs.writer.lock(), format)
     }
 
     /// Creates a probe for the latency of this directory's disk.

@@ -19,6 +19,8 @@ pub(crate) const FORMAT_WITH_SEGMENTS: u64 = 3;
 pub(crate) const FORMAT_4: u64 = 4;
 /// The same, with a catalog of version 10.
 pub(crate) const FORMAT_5: u64 = 5;
+/// The same, with a catalog of version 11.
+pub(crate) const FORMAT_6: u64 = 6;
 
 const KEY_FORMAT: &[u8] = b"n/format";
 /// The version of the program that created the directory. The first release did not write it.
@@ -74,8 +76,8 @@ pub(crate) fn establish(db: &DB, path: &Path, name: &str, was_used: bool) -> Res
         db.write_opt(batch, &synced())?;
         return Ok(Identity { name: name.to_owned(), incarnation, is_of_first_release: false, format: FORMAT });
     };
-    if ![FORMAT, FORMAT_WITH_SEGMENTS, FORMAT_4, FORMAT_5].contains(&format) {
-        return Err(StoreError::Format { path: path.to_owned(), found: format, expected: FORMAT_5 });
+    if ![FORMAT, FORMAT_WITH_SEGMENTS, FORMAT_4, FORMAT_5, FORMAT_6].contains(&format) {
+        return Err(StoreError::Format { path: path.to_owned(), found: format, expected: FORMAT_6 });
     }
     let found = db
         .get_cf(column(db, META)?, KEY_NAME)?

@@ -142,3 +142,17 @@ def a_waiting_consumer_gets_them(t: Trial):
     consumer.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     t.put(channel, queue, *"abc")
     yield "all", [e.body.decode() for e in consumer.take(3, 5)]
+
+
+@case(recent=True)
+def burst_to_an_idle_consumer(t: Trial):
+    for kind in ("classic", "quorum"):
+        worker, publisher = t.channel(), t.channel()
+        queue = t.queue(worker, kind, {"x-queue-type": kind, "x-max-length": 10, "x-overflow": "reject-publish"})
+        worker.call("basic.qos", prefetch_count=1000)
+        worker.call("basic.consume", queue=queue, consumer_tag="c")
+        publisher.call("tx.select")
+        for number in range(100):
+            publisher.publish("", queue, str(number), delivery_mode=2)
+        yield f"{kind}: commit", publisher.call("tx.commit").name
+        yield f"{kind}: received", len(worker.take(100))

@@ -70,3 +70,26 @@ def delivery_limit_of_a_classic_queue(t: Trial):
         count += 1
         channel.send("basic.nack", delivery_tag=event.delivery_tag, requeue=True)
     yield "deliveries, of at most 4", count
+
+
+@case(recent=True)
+def expiry_of_zero(t: Trial):
+    for kind in ("policies", "operator-policies"):
+        yield kind, t.policy(t.name("q"), {"expires": 0}, kind).status
+
+
+@case(recent=True)
+def imported_with_a_key_of_another_type(t: Trial):
+    channel, policies = t.channel(), []
+    for key in ("dead-letter-strategy", "delivery-limit", "max-age", "max-in-memory-length", "message-ttl", "queue-mode",
+                "queue-version", "stream-max-segment-size-bytes", "target-group-size"):
+        policies.append({"name": t.name(key), "pattern": f"^{key} .*{t.mark}", "priority": 1, "definition": {key: KEYS[key]}})
+    queues = [t.queue(channel, f"{next(iter(policy['definition']))} {kind}", {"x-queue-type": kind})
+              for policy in policies for kind in ("classic", "quorum", "stream")]
+    policies.append({"name": t.name("next"), "pattern": t.mark, "priority": 0, "definition": {"max-length-bytes": 10**9}})
+    for policy in policies:
+        policy |= {"vhost": "/", "apply-to": "queues"}
+        t.later.append(lambda name=policy["name"]: t.ask("DELETE", f"/api/policies/%2F/{name}"))
+    yield "import", t.ask("POST", "/api/definitions", {"rabbit_version": "4.2.5", "policies": policies}).status < 300
+    for queue in queues:
+        yield queue, t.queue_row(queue, lambda row: row.get("policy")).get("policy")

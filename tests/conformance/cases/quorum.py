@@ -152,3 +152,27 @@ def conditional_delete(t: Trial):
     for condition in ("if_unused", "if_empty"):
         channel, queue = quorum(t, condition)
         yield condition, channel.call("queue.delete", queue=queue, **{condition: True})
+
+
+@case(recent=True)
+def rejects_only_above_its_limit(t: Trial):
+    for label, limit, body in (("two", {"x-max-length": 2}, "x"), ("zero", {"x-max-length": 0}, "x"),
+                               ("bytes", {"x-max-length-bytes": 10}, "x" * 20)):
+        channel, queue = quorum(t, label, limit | {"x-overflow": "reject-publish"})
+        yield f"{label}: rejected", len(t.put(channel, queue, *[body] * 5))
+        yield f"{label}: kept", len(t.drain(channel, queue))
+
+
+@case(recent=True)
+def overflow_of_the_policy_wins(t: Trial):
+    t.policy(t.name("q"), {"overflow": "reject-publish"})
+    channel, queue = quorum(t, arguments={"x-max-length": 2, "x-overflow": "drop-head"})
+    yield "rejected", len(t.put(channel, queue, *"abcde"))
+    yield "kept", t.bodies(channel, queue)
+
+
+@case(recent=True)
+def get_with_single_active_consumer(t: Trial):
+    channel, queue = quorum(t, arguments={"x-single-active-consumer": True})
+    t.put(channel, queue, "a")
+    yield "get", channel.call("basic.get", queue=queue)

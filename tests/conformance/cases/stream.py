@@ -104,6 +104,17 @@ def rejecting(t: Trial):
         yield label, offsets(channel.take(1))
 
 
+@case(recent=True)
+def recovering(t: Trial):
+    _, queue = streamed(t, 2)
+    channel, _ = reader(t, queue, "first", prefetch=1)
+    yield "first", offsets(channel.take(1))
+    channel.send("basic.recover", requeue=True)
+    events = channel.take(2)
+    yield "events", sorted(event.name for event in events)
+    yield "next", offsets([event for event in events if event.name == "basic.deliver"])
+
+
 @case
 def properties_are_kept(t: Trial):
     channel, queue = t.filled(arguments=STREAM)

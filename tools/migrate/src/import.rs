@@ -97,6 +97,11 @@ impl Import<'_> {
         let [topics, mut globals] = ["topic_permissions", "global_parameters"].map(|it| self.rows(it));
         // Both clusters run side by side, and federation tells clusters apart by their names.
         globals.retain(|global| global["name"] != "cluster_name");
+        for operator_policy in parameters.iter_mut().filter(|row| row["component"] == "operator_policy") {
+            if let Some(policy) = operator_policy["value"].as_object_mut() {
+                policy.insert("matching".to_owned(), "rabbitmq".into());
+            }
+        }
         json!({"topic_permissions": topics, "global_parameters": globals, "parameters": parameters})
     }
 

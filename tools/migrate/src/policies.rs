@@ -34,7 +34,7 @@ fn table(policy: &Policy) -> String {
     let definition: Vec<String> =
         policy.definition.iter().map(|(key, value)| format!("{} = {}", quoted(key), setting(value))).collect();
     format!(
-        "[[policy]]\nname = {}\nvhost = {}\npattern = {}\npriority = {}\napply-to = {}\ndefinition = {{ {} }}\n",
+        "[[policy]]\nname = {}\nvhost = {}\npattern = {}\npriority = {}\napply-to = {}\nmatching = \"rabbitmq\"\ndefinition = {{ {} }}\n",
         quoted(&policy.name),
         quoted(&policy.vhost),
         quoted(&policy.pattern),
@@ -81,6 +81,7 @@ mod tests {
         let policies = warren_policy_file::parse(Path::new("p"), text).unwrap().policies;
         assert_eq!(policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>(), ["all", "two", "named"]);
         assert_eq!(policies[0].pattern, "^a\\.\"");
+        assert!(policies.iter().all(|policy| policy.matching.name() == "rabbitmq"));
         assert_eq!(problems.all().len(), 1, "{problems:?}");
     }
 }

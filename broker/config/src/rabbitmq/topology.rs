@@ -1,6 +1,7 @@
 //! Maps the cluster's defaults and limits for virtual hosts, queues and exchanges.
 
 use warren_catalog::{DeprecatedFeature, Pattern};
+use warren_policy::Matching;
 
 use super::translation::{Entry, Translation};
 use crate::NewVhostLimits;
@@ -11,6 +12,7 @@ const DEFAULT_REPLICAS: u32 = 3;
 
 /// Invalid values do not prevent the start, and never lower the stored number of replicas.
 pub(super) fn translate(t: &mut Translation<'_>) {
+    t.set_default("policy.matching", Matching::RabbitMq);
     t.tolerate(map_keys);
 }
 

@@ -104,6 +104,13 @@ impl Consumer {
         held >= self.limit() || self.credit.left() == 0
     }
 
+    /// How many more messages its prefetch, its share and the window's number of messages allow while it holds this
+    /// many.
+    fn room(&self, held: u32, window: Window) -> u64 {
+        let in_window = window.messages.saturating_sub(self.unwritten.len()) as u64;
+        in_window.min(self.limit().saturating_sub(held).into())
+    }
+
     /// Whether it counts as waiting for messages although its channel has given it no share.
     fn awaits_share(&self) -> bool {
         self.share == Some(0) && self.options.priority >= 0 && self.options.site.is_none()
@@ -361,8 +368,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let room = |slot: u32| {
             let holder = self.get(slot)?;
             let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.priority != ONLY_RESERVED)?;
-            let window = self.window.messages - consumer.unwritten.len().min(self.window.messages);
-            Some(window.min(consumer.limit().saturating_sub(holder.held) as usize) as u64)
+            Some(consumer.room(holder.held, self.window))
         };
         links.wait_list.listed(|place| is_listed(&self.slots, place)).filter_map(room).sum()
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use warren_ranges::{PackedSet, RangeSet};
 
-use crate::requeued::Requeued;
+use crate::requeued::{FRONT, Requeued};
 use crate::rules::{Priorities, Rules};
 
 /// A message's lane and, if it was moved to the back, the offset behind which it was placed.
@@ -112,6 +112,11 @@ impl Lanes {
         self.bodies.as_ref().map_or(0, |bodies| bodies.ready)
     }
 
+    /// The bytes of the bodies of all messages in the queue, ready or not, if sizes are counted.
+    pub(crate) fn total_body_bytes(&self) -> u64 {
+        self.bodies.as_ref().map_or(0, |bodies| bodies.all)
+    }
+
     /// The mean body size of all messages in the queue, ready or not, if sizes are counted.
     pub(crate) fn mean_body_size(&self) -> u64 {
         self.bodies.as_ref().and_then(|bodies| bodies.all.checked_div(bodies.sizes.len() as u64)).unwrap_or(0)
@@ -154,18 +159,20 @@ impl Lanes {
     pub(crate) fn upcoming(&self, floor: u64, mut taken: u64) -> impl Iterator<Item = u64> {
         let mut higher = self.lanes[1..].iter().rev().flat_map(move |lane| lane.iter_from(floor).flatten()).peekable();
         let mut in_place = self.lanes[0].iter_from(floor).flatten().peekable();
-        let mut requeued = self.requeued.iter().flat_map(|requeued| requeued.iter()).peekable();
+        let moved = || self.requeued.iter().flat_map(|requeued| requeued.iter());
+        let front = moved().take_while(|(_, next)| *next == FRONT).map(|(offset, _)| offset);
+        let mut requeued = moved().skip_while(|(_, next)| *next == FRONT).peekable();
         let lowest = std::iter::from_fn(move || {
             let moved = requeued.next_if(|(_, next)| in_place.peek().is_none_or(|first| first >= next));
             moved.map(|(offset, _)| offset).or_else(|| in_place.next())
         });
         let mut lowest = lowest.peekable();
-        std::iter::from_fn(move || {
+        front.chain(std::iter::from_fn(move || {
             let is_turn_of_oldest = self.is_fair && taken % 3 == 2;
             taken += 1;
             let is_next = |low: &u64| higher.peek().is_none_or(|high| is_turn_of_oldest && low < high);
             lowest.next_if(is_next).or_else(|| higher.next())
-        })
+        }))
     }
 
     /// The next message in order of delivery.
@@ -195,6 +202,9 @@ impl Lanes {
         requeued: Option<&Requeued>,
         is_turn_of_oldest: bool,
     ) -> Option<(u64, Option<usize>)> {
+        if let Some(offset) = requeued.and_then(Requeued::front) {
+            return Some((offset, None));
+        }
         let first = first_in(0, &self.lanes[0]);
         let requeued = requeued.and_then(|requeued| requeued.before(first));
         let lowest = requeued.map(|offset| (offset, None)).or(first.map(|offset| (offset, Some(0))));

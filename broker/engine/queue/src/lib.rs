@@ -26,7 +26,9 @@ mod wait_list;
 
 pub use consumers::{ExclusiveUse, ONLY_RESERVED, Options, Window};
 pub use groups::Membership;
-pub use queue::{Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation};
+pub use queue::{
+    Arrival, Contender, Counts, Delivered, GroupSummary, Holder, Leave, Queue, TopGroups, Violation, Volume,
+};
 pub use retry::Retry;
 pub use returns::{Cause, Returns};
 pub use rules::{

@@ -1,9 +1,13 @@
 //! Ready messages that were moved to the back of the queue. Each is delivered after all messages that
-//! were in the queue when it was moved, and before those published later.
+//! were in the queue when it was moved, and before those published later. A message that
+//! is placed behind no message, at [`FRONT`], also precedes those of higher priority.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+/// The offset behind which a message is placed in order to be delivered first.
+pub(crate) const FRONT: u64 = 0;
 
 /// A position at the back: the queue's next offset at the time of the move, and the number of the move.
 type Position = (u64, u64);
@@ -28,6 +32,11 @@ impl Requeued {
     pub(crate) fn before(&self, other: Option<u64>) -> Option<u64> {
         let ((next, _), offset) = self.order.first_key_value()?;
         other.is_none_or(|other| other >= *next).then_some(*offset)
+    }
+
+    /// The first message at the [`FRONT`].
+    pub(crate) fn front(&self) -> Option<u64> {
+        self.order.first_key_value().filter(|((next, _), _)| *next == FRONT).map(|(_, offset)| *offset)
     }
 
     /// The messages in order of delivery, each with the offset behind which it was placed.

@@ -50,6 +50,8 @@ pub struct Rules {
     /// A message that was returned more often than this goes to the back of the queue, so that it
     /// cannot block the others. Set for quorum queues without a delivery limit.
     pub max_returns_in_place: Option<u32>,
+    /// Returned messages are delivered before all others, in the order of their return, as in RabbitMQ 4.3.
+    pub returns_first: bool,
     /// `x-delayed-retry-…`: messages that a client returns are delayed before their next delivery.
     pub retry: Option<Retry>,
     /// Deliveries carry the number of earlier ones (`x-delivery-count`). Set for quorum queues and for queues with a

@@ -7,6 +7,7 @@ use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::{Replica, StoredLog};
+use warren_replication::room::Room;
 use warren_replication::saved_state::SavedState;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::stream_state::StreamState;
@@ -130,5 +131,5 @@ impl Update {
 
 /// The terms for all other publishes. They would take the offsets of the active site's messages.
 pub(crate) fn refusal() -> Box<Terms> {
-    Box::new(Terms { room: Some((0, 0)), ..Terms::default() })
+    Box::new(Terms { room: Some(Room::default()), ..Terms::default() })
 }

@@ -116,6 +116,7 @@ impl From<OperationError> for Fault {
             OperationError::Refused(refusal) => refusal.into(),
             OperationError::AccessRefused(text) => Self::access_refused(text),
             OperationError::PreconditionFailed(text) => Self::precondition_failed(text),
+            OperationError::Locked(text) => Self::new(ReplyCode::ResourceLocked, text),
             OperationError::NotSupported(text) => Self::not_implemented(text),
             OperationError::Denied(feature) => Self::internal_error(feature.denial()),
             OperationError::Unreadable => Self::crash(),

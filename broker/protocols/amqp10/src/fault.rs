@@ -64,7 +64,7 @@ impl From<OperationError> for Fault {
     fn from(error: OperationError) -> Self {
         let condition = match &error {
             OperationError::Refused(Refusal::NotFound(_)) => condition::NOT_FOUND,
-            OperationError::Refused(Refusal::Locked(_)) => condition::RESOURCE_LOCKED,
+            OperationError::Refused(Refusal::Locked(_)) | OperationError::Locked(_) => condition::RESOURCE_LOCKED,
             OperationError::Refused(Refusal::QueueLimit { .. } | Refusal::Limit(_)) => {
                 condition::RESOURCE_LIMIT_EXCEEDED
             }

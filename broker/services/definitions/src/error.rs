@@ -58,8 +58,11 @@ pub enum InputError {
         /// The offending key.
         key: String,
         /// The permitted keys.
-        allowed: &'static [&'static str],
+        allowed: Vec<&'static str>,
     },
+    /// A policy names an unknown rule for matching.
+    #[error("unsupported matching '{0}', expected warren or rabbitmq")]
+    UnknownMatching(String),
     /// A policy has a key whose feature is denied.
     #[error("Validation failed\n\nuse of deprecated {0} argument is not permitted\n")]
     DeniedKey(&'static str),

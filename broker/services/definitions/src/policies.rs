@@ -9,8 +9,9 @@ use warren_broker::catalog::update::change_policies;
 use warren_broker::ports::{CatalogAccess, ProposalError};
 use warren_catalog::policies::{OPERATOR_POLICY_COMPONENT, POLICY_COMPONENT};
 pub(crate) use warren_catalog::policy_change::key;
-use warren_catalog::{DeprecatedFeature, PolicyChange, Queue, Removal, State};
-use warren_policy::Policy;
+use warren_catalog::{Capability, DeprecatedFeature, PolicyChange, Queue, Removal, State};
+use warren_policy::keys::{self, Precedence, Support, policy_key};
+use warren_policy::{Matching, Policy};
 use warren_policy_file::InvalidPolicy;
 
 use crate::error::InputError;
@@ -28,7 +29,11 @@ pub const FIELDS: &[Field] = &[
     optional("priority", Kind::Number, "the matching policy with the highest priority applies"),
     optional("apply-to", Kind::Text, "all, queues, exchanges, classic_queues, quorum_queues or streams"),
     optional(SETTINGS, Kind::Object, "the mode and its table, as in a policy file; if absent, they stay as they are"),
+    optional(MATCHING, Kind::Text, "warren, or rabbitmq to skip the queues whose type lacks one of its keys"),
 ];
+
+/// The field with the rule for matching.
+pub(crate) const MATCHING: &str = "matching";
 
 /// The field with the settings that RabbitMQ's keys cannot express.
 const SETTINGS: &str = "settings";
@@ -38,28 +43,6 @@ const DEPRECATED_KEYS: [(&str, DeprecatedFeature); 2] = [
     ("ha-mode", DeprecatedFeature::ClassicQueueMirroring),
     ("queue-master-locator", DeprecatedFeature::QueueMasterLocator),
 ];
-
-/// The keys that an operator policy may have. RabbitMQ 4.2 accepts only [`PORTABLE_OPERATOR_KEYS`].
-const OPERATOR_KEYS: [&str; 15] = [
-    "expires",
-    "message-ttl",
-    "max-length",
-    "max-length-bytes",
-    "max-in-memory-length",
-    "max-in-memory-bytes",
-    "delivery-limit",
-    "overflow",
-    "target-group-size",
-    "queue-version",
-    "queue-master-locator",
-    "queue-leader-locator",
-    "ha-mode",
-    "ha-params",
-    "ha-sync-mode",
-];
-
-/// The keys that RabbitMQ 4.2 accepts in an operator policy: those before `queue-leader-locator`.
-pub(crate) const PORTABLE_OPERATOR_KEYS: &[&str] = OPERATOR_KEYS.split_at(11).0;
 
 /// The definitions of all policies, by vhost and name.
 #[derive(Clone, Debug, Default)]
@@ -91,7 +74,7 @@ impl PolicyIndex {
         all
     }
 
-    /// Returns the definition of a queue's policy, capped by the operator policy.
+    /// Returns the definition of a queue's policy, capped by the operator policy, without the keys that its type lacks.
     pub fn of_queue(&self, catalog: &State, queue: &Queue) -> EffectivePolicy {
         let key = |name: &str| (queue.vhost.clone(), name.to_owned());
         let name = queue.plan.policy.clone();
@@ -103,21 +86,34 @@ impl PolicyIndex {
         };
         let caps = operator.as_ref().and_then(|name| self.operators.get(&key(name)));
         for (cap, value) in caps.into_iter().flatten() {
-            // A negative limit means none, and so is the highest.
-            let rank = |limit: &Value| limit.as_i64().map(i64::cast_unsigned);
-            let lower = |own: &Value| rank(own).zip(rank(value)).is_some_and(|(own, cap)| own <= cap);
-            let stays = |own: &Value| match cap.as_str() {
-                "target-group-size" | "ha-params" => !own.is_number() || !lower(own),
-                "ha-mode" => value != "all",
-                "ha-sync-mode" | "queue-leader-locator" | "queue-master-locator" => true,
-                _ => lower(own),
-            };
-            if !definition.get(cap).is_some_and(stays) {
+            let precedence = policy_key(cap).and_then(|key| key.operator).unwrap_or(Precedence::Other);
+            if definition.get(cap).is_none_or(|own| overrides(precedence, own, value)) {
                 definition.insert(cap.clone(), value.clone());
             }
         }
+        definition.retain(|name, _| policy_key(name).is_none_or(|key| key.support(queue.kind()) != Support::Lacking));
         EffectivePolicy { name, operator, definition }
     }
+}
+
+/// Whether the value of an operator policy replaces that of the policy.
+fn overrides(precedence: Precedence, own: &Value, operator: &Value) -> bool {
+    // A negative limit means none, and so is the highest.
+    let rank = |limit: &Value| limit.as_i64().map(i64::cast_unsigned);
+    let ranks = rank(own).zip(rank(operator));
+    match precedence {
+        Precedence::Lower => ranks.is_none_or(|(own, operator)| operator < own),
+        Precedence::Higher => operator == "all" || ranks.is_some_and(|(own, operator)| operator > own),
+        Precedence::Policy => false,
+        Precedence::Other => true,
+    }
+}
+
+/// Whether a policy that was compiled from RabbitMQ's keys has all settings of this one, apart from its rule for
+/// matching. Only RabbitMQ's rule depends on keys without effect.
+fn expresses(compiled: &Policy, policy: &Policy) -> bool {
+    compiled.without_matching() == policy.without_matching()
+        && (policy.matching == Matching::Warren || compiled.typed_keys == policy.typed_keys)
 }
 
 /// A policy's definition: as it was written, if that is what is in effect; otherwise in RabbitMQ's
@@ -128,7 +124,8 @@ fn definition(catalog: &State, policy: &Policy) -> Map<String, Value> {
     let is_in_effect = |written: &Map<String, Value>| {
         compile(&policy.vhost, &policy.name, policy.operator, written).is_ok_and(|compiled| {
             let compiled = compiled.for_version(catalog.version());
-            compiled == *policy || merge(policy, derived(policy), compiled).is_ok_and(|merged| merged == *policy)
+            expresses(&compiled, policy)
+                || merge(policy, derived(policy), compiled).is_ok_and(|merged| expresses(&merged, policy))
         })
     };
     match written.filter(is_in_effect).and_then(|mut written| written.remove("definition")) {
@@ -175,7 +172,7 @@ pub(crate) fn merge(current: &Policy, shown: Map<String, Value>, edited: Policy)
 /// Whether a policy's definition expresses all its settings.
 pub(crate) fn is_complete(catalog: &State, policy: &Policy) -> bool {
     let shown = compile(&policy.vhost, &policy.name, policy.operator, &fields(policy, definition(catalog, policy)));
-    shown.is_ok_and(|shown| shown.for_version(catalog.version()) == *policy)
+    shown.is_ok_and(|shown| expresses(&shown.for_version(catalog.version()), policy))
 }
 
 /// The body of a request that sets a policy exactly as it is, with its `settings`.
@@ -189,6 +186,9 @@ pub fn with_settings(catalog: &State, policy: &Policy) -> Value {
     };
     let mut body = fields(policy, definition);
     body.insert(SETTINGS.to_owned(), settings.into());
+    if policy.matching != Matching::default() {
+        body.insert(MATCHING.to_owned(), policy.matching.name().into());
+    }
     body.into()
 }
 
@@ -227,9 +227,21 @@ impl Wanted {
     /// # Errors
     /// The policy is invalid, or contradicts a setting that it keeps.
     pub fn read(catalog: &State, vhost: &str, name: &str, operator: bool, body: &Body) -> Result<Self, InputError> {
+        Self::read_from(catalog.policy_matching(), catalog, (vhost, name), operator, body)
+    }
+
+    /// Like [`Self::read`], for a body from a source whose policies follow the rule `source`.
+    pub(crate) fn read_from(
+        source: Matching,
+        catalog: &State,
+        (vhost, name): (&str, &str),
+        operator: bool,
+        body: &Body,
+    ) -> Result<Self, InputError> {
         let (edited, written) = read(vhost, name, operator, body)?;
         let current = find(catalog, vhost, name, operator);
-        let policy = match (body.any(SETTINGS), current) {
+        let edited_alone = edited.without_matching();
+        let mut policy = match (body.any(SETTINGS), current) {
             (Value::Object(settings), _) => {
                 let mut policy = warren_policy_file::with_settings(edited, &settings, current)?;
                 // RabbitMQ's key rounds an age to seconds.
@@ -243,6 +255,17 @@ impl Wanted {
                 merge(current, definition(catalog, current), edited)?
             }
             _ => edited,
+        };
+        // Settings that RabbitMQ's keys cannot express were written for Warren.
+        let is_rabbitmqs = source == Matching::RabbitMq
+            && catalog.supports(Capability::PolicyMatching)
+            && policy.without_matching() == edited_alone;
+        policy.matching = match (named_matching(body)?, current) {
+            (Some(named), _) => named,
+            // Tools set their policies again at every start. After an upgrade, another rule could delete messages.
+            (None, Some(current)) if !is_rabbitmqs || expresses(&policy, current) => current.matching,
+            (None, None) if !is_rabbitmqs => Matching::Warren,
+            (None, _) => Matching::RabbitMq,
         };
         let is_empty = body.object("definition").is_empty() && warren_policy_file::split(&policy).0.is_empty();
         if is_empty { Err(InputError::EmptyPolicy) } else { Ok(Self { policy, written }) }
@@ -265,6 +288,12 @@ impl Wanted {
     }
 }
 
+/// The rule for matching that a body names.
+pub(crate) fn named_matching(body: &Body) -> Result<Option<Matching>, InputError> {
+    let parse = |name: &str| Matching::parse(name).ok_or_else(|| InputError::UnknownMatching(name.to_owned()));
+    body.text(MATCHING).map(parse).transpose()
+}
+
 /// Reads the RabbitMQ fields of a body. Returns the policy that they alone describe, and the fields as written.
 pub(crate) fn read(
     vhost: &str,
@@ -273,9 +302,9 @@ pub(crate) fn read(
     body: &Body,
 ) -> Result<(Policy, Map<String, Value>), InputError> {
     let definition = body.object("definition");
-    let unknown = definition.keys().find(|key| operator && !OPERATOR_KEYS.contains(&key.as_str()));
-    if let Some(key) = unknown {
-        return Err(InputError::OperatorKey { key: key.clone(), allowed: &OPERATOR_KEYS });
+    if let Some(key) = definition.keys().find(|key| operator && !is_for_operators(key)) {
+        let allowed = keys::ALL.iter().filter(|key| key.operator.is_some()).map(|key| key.name).collect();
+        return Err(InputError::OperatorKey { key: key.clone(), allowed });
     }
     let written = json!({
         "pattern": body.text_or_empty("pattern"), "definition": definition,
@@ -283,6 +312,11 @@ pub(crate) fn read(
     });
     let written = if let Value::Object(written) = written { written } else { Map::new() };
     Ok((compile(vhost, name, operator, &written)?, written))
+}
+
+/// Whether an operator policy may have this key.
+pub(crate) fn is_for_operators(name: &str) -> bool {
+    policy_key(name).is_some_and(|key| key.operator.is_some())
 }
 
 /// Why a policy was not set or removed.

@@ -162,7 +162,7 @@ impl Warnings {
                 let fix = "For RabbitMQ 4, remove the keys from the file and use quorum queues";
                 self.add(object, "RabbitMQ 4 has no mirrored classic queues, and rejects `ha-` keys", fix);
             } else if OWN_KEYS.iter().chain(&OWN_FEATURES).any(|own| own == key)
-                || policy.operator && !policies::PORTABLE_OPERATOR_KEYS.contains(&key.as_str())
+                || policy.operator && (key == "queue-leader-locator" || !policies::is_for_operators(key))
             {
                 self.add(
                     object,

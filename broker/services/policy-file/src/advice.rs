@@ -2,7 +2,7 @@
 
 use warren_amqp::uri::Uri;
 use warren_catalog::{State, VOTES_ONLY};
-use warren_policy::{ApplyTo, Link, MinInSync, Mode, Policy, QueueType, Replicas};
+use warren_policy::{Link, MinInSync, Mode, Policy, QueueType, Replicas};
 use warren_replication::plural;
 use warren_replication::types::Durability;
 
@@ -164,7 +164,7 @@ fn shadowed(policies: &[Policy]) -> Vec<String> {
             .filter(|(other, _)| !are_disjoint(&literal_prefixes[*other], &literal_prefixes[nth]))
             .map(|(_, other)| other);
         let same = others.filter(|other| (&other.vhost, other.operator) == (&policy.vhost, policy.operator));
-        let mut first = same.filter(|other| other.beats(policy) && includes(other.apply_to, policy.apply_to));
+        let mut first = same.filter(|other| other.beats(policy) && includes(other, policy));
         let Some(other) = first.find(|other| covers(&other.pattern, &policy.pattern)) else { continue };
         let why = if other.priority == policy.priority {
             format!("has the same priority, {}, and comes first by name", policy.priority)
@@ -191,7 +191,7 @@ pub fn ties(policies: &[Policy]) -> Vec<String> {
         let is_tied = |other: &&Policy| {
             (&other.vhost, other.operator, other.priority) == (&policy.vhost, policy.operator, policy.priority)
                 && other.beats(policy)
-                && scopes_overlap(other.apply_to, policy.apply_to)
+                && scopes_overlap(other, policy)
                 && !covers(&other.pattern, &policy.pattern)
         };
         let first: Vec<String> =
@@ -209,10 +209,9 @@ pub fn ties(policies: &[Policy]) -> Vec<String> {
 }
 
 /// Whether both apply to exchanges, or to the same type of queue.
-fn scopes_overlap(one: ApplyTo, other: ApplyTo) -> bool {
-    let queues = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
-    one.includes_exchanges() && other.includes_exchanges()
-        || queues.into_iter().any(|queue| one.includes(queue) && other.includes(queue))
+fn scopes_overlap(one: &Policy, other: &Policy) -> bool {
+    one.apply_to.includes_exchanges() && other.apply_to.includes_exchanges()
+        || QueueType::ALL.into_iter().any(|queue| one.applies_to(queue) && other.applies_to(queue))
 }
 
 /// For each policy, the literal prefix of all names that it matches, where that is easy to tell. `None` stands for any
@@ -247,10 +246,9 @@ fn are_disjoint(one: &[Option<char>], other: &[Option<char>]) -> bool {
 }
 
 /// Whether `all` applies to everything that `some` applies to.
-fn includes(all: ApplyTo, some: ApplyTo) -> bool {
-    let queues = [QueueType::Classic, QueueType::Quorum, QueueType::Stream];
-    (all.includes_exchanges() || !some.includes_exchanges())
-        && queues.into_iter().all(|queue| all.includes(queue) || !some.includes(queue))
+fn includes(all: &Policy, some: &Policy) -> bool {
+    (all.apply_to.includes_exchanges() || !some.apply_to.includes_exchanges())
+        && QueueType::ALL.into_iter().all(|queue| all.applies_to(queue) || !some.applies_to(queue))
 }
 
 /// Whether a pattern certainly matches every name that the other one matches: it matches

@@ -3,7 +3,7 @@
 use warren_catalog::State;
 use warren_catalog::policies::Policies;
 use warren_http_client::model::{Change, PolicyDiff, PolicyRow};
-use warren_policy::{Archiving, Clients, FailBack, Leaders, Link, Mode, Policy, Prepared, Synchronization};
+use warren_policy::{Archiving, Clients, FailBack, Leaders, Link, Matching, Mode, Policy, Prepared, Synchronization};
 use warren_replication::types::Durability;
 
 use crate::effects;
@@ -74,6 +74,7 @@ pub(crate) fn beyond_plan(policy: &Policy) -> Vec<String> {
     definition.extend(policy.distribution.listed().map(|(key, value)| format!("{key} {value}")));
     definition
         .extend(policy.archiving.into_iter().flat_map(Archiving::listed).map(|(key, value)| format!("{key} {value}")));
+    definition.extend((policy.matching == Matching::RabbitMq).then(|| "matching rabbitmq".to_owned()));
     definition.extend(policy.trace.then(|| "messages are traced".to_owned()));
     definition.extend(policy.prepared.as_ref().map(Prepared::explain));
     definition
@@ -117,6 +118,14 @@ pub(crate) fn is_same(one: &Policy, other: &Policy) -> bool {
     (&one.name, &one.vhost, one.operator) == (&other.name, &other.vhost, other.operator)
 }
 
+/// Whether a stored policy has other settings than the wanted one. An earlier release may have stored it without its keys.
+fn differs(stored: &Policy, wanted: &Policy) -> bool {
+    if stored.typed_keys.is_empty() && wanted.matching == Matching::Warren {
+        return *stored != wanted.without_matching();
+    }
+    stored != wanted
+}
+
 /// Names a policy, and its kind if a policy of the other kind has the same name.
 fn label(policy: &Policy, catalog: &State, wanted: &[Policy]) -> String {
     let is_namesake = |other: &Policy| (&other.name, &other.vhost) == (&policy.name, &policy.vhost) && !other.operator;
@@ -144,7 +153,7 @@ pub fn diff(catalog: &State, mut wanted: Vec<Policy>, is_visible: &dyn Fn(&str) 
         let now = current().find(|now| is_same(now, policy));
         match now {
             None => diff.added.push(label(policy)),
-            Some(now) if now != policy => diff.changed.push(label(policy)),
+            Some(now) if differs(now, policy) => diff.changed.push(label(policy)),
             Some(_) => continue,
         }
         let now = now.map(lines).unwrap_or_default();

@@ -12,7 +12,11 @@ use crate::settings::{SETTINGS, identify, settings, table};
 /// # Errors
 /// The edit contradicts a setting that those keys cannot express.
 pub fn merge(current: &Policy, shown: &Policy, edited: Policy) -> Result<Policy, InvalidPolicy> {
-    if current == shown {
+    let is_removed = |key: &String| shown.typed_keys.contains(key) && !edited.typed_keys.contains(key);
+    let kept = current.typed_keys.iter().filter(|key| !is_removed(key));
+    let typed_keys = kept.chain(edited.typed_keys.difference(&shown.typed_keys)).cloned().collect();
+    let edited = Policy { matching: current.matching, typed_keys, ..edited };
+    if current.without_matching() == shown.without_matching() {
         return Ok(edited);
     }
     if shown.link != edited.link && shown.link != current.link {

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use warren_catalog::policies::Policies;
-use warren_catalog::{Queue, State};
+use warren_catalog::{Queue, State, retention};
 use warren_http_client::model::{PlanDiff, PolicyDiff};
 use warren_policy::{Limits, Overflow, Plan, Policy};
 use warren_replication::plural;
 
 use crate::advice::{self, Nodes};
 use crate::describe::beyond_plan;
+use crate::disagreement;
 
 /// The maximum number of exchanges, and of unsupported objects, that a preview lists.
 const MAX_NAMED: usize = 20;
@@ -21,9 +22,11 @@ pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&
     for (id, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
         let plan = catalog.plan_under(wanted, queue);
         let (now, then) = (explain(&queue.plan, &current, queue), explain(&plan, wanted, queue));
-        let is_younger = is_lower(current.max_age(queue), wanted.max_age(queue));
-        shortened += usize::from(discards_more(&queue.plan.limits, &plan.limits) || is_younger);
-        expiring += usize::from(is_lower(queue.plan.limits.expires, plan.limits.expires));
+        let (limits, next_limits) = (current.limits_in_force(queue, &queue.plan), wanted.limits_in_force(queue, &plan));
+        let max_age = |policies: &Policies| retention::max_age(&queue.arguments, policies.max_age(queue));
+        let is_younger = is_lower(max_age(&current), max_age(wanted));
+        shortened += usize::from(discards_more(&limits, &next_limits) || is_younger);
+        expiring += usize::from(is_lower(limits.expires, next_limits.expires));
         let partitions = wanted.distribution(queue).partitions.unwrap_or(1);
         split += usize::from(partitions > catalog.partitioning(id).count().into());
         relinked += usize::from(current.queue_link(queue) != wanted.queue_link(queue));
@@ -58,6 +61,8 @@ pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&
     diff.effects.extend(of_exchanges(catalog, &current, wanted));
     let known: BTreeSet<String> = warnings(catalog, &current).collect();
     diff.warnings = warnings(catalog, wanted).filter(|warning| !known.contains(warning)).collect();
+    let queues = catalog.whole_queues().map(|(_, queue)| queue).filter(|queue| is_visible(&queue.vhost));
+    diff.warnings.extend(disagreement::added(catalog, [&current, wanted], queues).take(MAX_NAMED));
 }
 
 fn warnings(catalog: &State, policies: &Policies) -> impl Iterator<Item = String> {
@@ -69,7 +74,7 @@ fn warnings(catalog: &State, policies: &Policies) -> impl Iterator<Item = String
 /// A queue's plan and the other settings of its policy, in sentences.
 fn explain(plan: &Plan, policies: &Policies, queue: &Queue) -> String {
     let policy = policies.matching(&queue.vhost, &queue.name, queue.kind()).next();
-    let others = policy.map(|policy| beyond_plan(&Policy { alternate_exchange: None, ..policy.clone() }));
+    let others = policy.map(|policy| beyond_plan(&Policy { alternate_exchange: None, ..policy.without_matching() }));
     match others.filter(|others| !others.is_empty()) {
         Some(others) => format!("{} Other settings: {}.", plan.explain(), others.join("; ")),
         None => plan.explain(),

@@ -1,12 +1,15 @@
 //! Explains which policy applies to a queue, why, and what the resulting plan is.
 
 use warren_catalog::policies::Policies;
-use warren_catalog::{KeptLocal, Pattern, Queue, State};
+use warren_catalog::{KeptLocal, Pattern, Queue, State, retention};
+use warren_policy::keys::{Support, policy_key};
 use warren_policy::{
     Archiving, Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType,
 };
 
 use warren_http_client::model::Explanation;
+
+use crate::disagreement;
 
 const WAITS: &str = " Confirms wait for slow replicas.";
 
@@ -34,6 +37,8 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
         let kept_local = KeptLocal::by_settings(kind, &planned.limits, has_groups, prepared.is_some());
         plan.push_str(&archiving(*requested, kept_local));
     }
+    plan.extend(lacking(policies, vhost, queue, kind));
+    plan.push_str(&sentences(disagreement::about_name(policies, (vhost, queue), kind)));
     if let Some(policy) = policies.of_exchange(vhost, queue) {
         let link = policy.link.as_ref().map(|link| format!(" An exchange with this name is {}.", link.explain()));
         let alternate = policy.alternate_exchange.as_ref().map(|alternate| {
@@ -64,7 +69,38 @@ pub fn explain_queue(catalog: &State, policies: &Policies, queue: &Queue) -> Exp
     plan.extend(partitions(&policies.distribution(queue)));
     let kept_local = || catalog.kept_local(catalog.queue_named(&queue.vhost, &queue.name).ok()?.0);
     plan.extend(policies.archiving(queue).map(|requested| archiving(requested, kept_local())));
+    plan.extend(lacking(policies, &queue.vhost, &queue.name, queue.kind()));
+    plan.extend(with_arguments(policies, queue));
+    plan.push_str(&sentences(disagreement::about_queue(policies, queue, &queue.plan.limits)));
     Explanation { policy: queue.plan.policy.clone(), plan, ..explanation }
+}
+
+fn sentences(all: Vec<String>) -> String {
+    all.iter().flat_map(|sentence| [" ", sentence.as_str(), "."]).collect()
+}
+
+/// The keys of a queue's policies that have no effect on its type, as a further sentence.
+fn lacking(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -> Option<String> {
+    let applied = policies.matching(vhost, queue, kind).take(1).chain(policies.operators(vhost, queue, kind));
+    let mut keys: Vec<String> = applied.flat_map(|policy| policy.definition().into_keys()).collect();
+    keys.retain(|name| policy_key(name).is_some_and(|key| key.support(kind) == Support::Lacking));
+    keys.sort_unstable();
+    keys.dedup();
+    (!keys.is_empty()).then(|| format!(" Without effect on {}: {}.", kind.plural(), keys.join(", ")))
+}
+
+/// The limits in force, as a further sentence, if the queue's arguments change or add any.
+fn with_arguments(policies: &Policies, queue: &Queue) -> Option<String> {
+    let age = |millis: Option<u64>| millis.map(|millis| ("max-age", format!("{millis} ms")));
+    let mut by_policy = queue.plan.limits.listed();
+    by_policy.extend(age(policies.max_age(queue)));
+    let mut in_force = policies.limits_in_force(queue, &queue.plan).listed();
+    in_force.extend(age(retention::max_age(&queue.arguments, policies.max_age(queue))));
+    if in_force.iter().all(|limit| by_policy.contains(limit)) {
+        return None;
+    }
+    let listed: Vec<String> = in_force.iter().map(|(key, value)| format!("{key} {value}")).collect();
+    Some(format!(" With the queue's arguments, the limits in force are: {}.", listed.join(", ")))
 }
 
 /// The effect of `archive` and `local-bytes`, as further sentences.
@@ -125,10 +161,16 @@ fn verdict(policy: &Policy, winner: Option<&Policy>, vhost: &str, queue: &str, k
     if !Pattern::new(policy.pattern.as_str()).is_match(queue) {
         return format!("{name}: its pattern {:?} does not match", policy.pattern);
     }
-    if policy.operator {
+    if policy.apply_to.includes(kind) && !policy.applies_to(kind) {
+        return format!(
+            "{name}: matches by its pattern, but is skipped because {}",
+            disagreement::reason(policy, kind)
+        );
+    }
+    if policy.operator && policy.applies_to(kind) {
         return format!("{name}: matches, and caps limits as an operator policy");
     }
-    if !policy.apply_to.includes(kind) {
+    if !policy.applies_to(kind) {
         return format!(
             "{name}: matches, but applies to {} and this is a {} queue",
             policy.apply_to.name(),

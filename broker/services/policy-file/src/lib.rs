@@ -3,6 +3,7 @@
 mod advice;
 mod apply;
 mod describe;
+mod disagreement;
 mod edit;
 mod effects;
 mod explain;

@@ -56,6 +56,7 @@ pub(crate) fn table(policy: &Policy) -> Value {
     }
     limits.extend(policy.max_age.map(|age| ("max-age".to_owned(), age.into())));
     table["limits"] = limits.into();
+    table["matching"] = policy.matching.name().into();
     identify(&mut table, policy);
     table
 }

@@ -48,7 +48,7 @@ const ALARM: &str = "policy-file";
 fn is_left_by_upgrade(catalog: &State, file: &[Policy]) -> bool {
     let present: Vec<Policy> = file.iter().filter(|policy| catalog.vhost(&policy.vhost).is_ok()).cloned().collect();
     !same_policies(catalog, file, catalog.version())
-        && [(&present[..], catalog.version()), (&present, 7), (file, 7), (file, 8)]
+        && [(&present[..], catalog.version()), (&present, 7), (file, 7), (file, 8), (file, 10)]
             .into_iter()
             .any(|(policies, version)| same_policies(catalog, policies, version))
 }

@@ -23,7 +23,7 @@ pub use deliver::{Delivered, encode_for_delivery};
 pub(crate) use from_091::RESERVED;
 pub use from_091::{encode_from_091, queue_address};
 pub use publish::{Amqp10Publish, envelope, needs_view};
-pub(crate) use publish::{header, omits_priority};
+pub(crate) use publish::{bare_message, header, omits_priority};
 pub(crate) use to_091::to_091;
 pub use to_091::view;
 pub use values::{encode_field, encode_table, table};

@@ -168,6 +168,11 @@ pub(crate) fn omits_priority(message: &Message) -> bool {
         && warren_amqp::Properties::parse(&message.properties).ok().and_then(|view| view.priority()).is_none()
 }
 
+/// The bare message and the footer of an encoded message.
+pub(crate) fn bare_message(message: &[u8]) -> Option<&[u8]> {
+    Sections::parse_head(message).ok().map(|sections| sections.bare)
+}
+
 /// Reads the value of [`DELIVERY_TIME`].
 #[inline]
 pub(super) fn delivery_time(value: Value<'_>) -> Option<u64> {

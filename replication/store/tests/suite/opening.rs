@@ -75,9 +75,9 @@ fn a_newer_format_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = start(dir.path());
     let db = store.rocksdb();
-    db.put_cf(db.cf_handle("meta").unwrap(), "n/format", 6u64.to_be_bytes()).unwrap();
+    db.put_cf(db.cf_handle("meta").unwrap(), "n/format", 7u64.to_be_bytes()).unwrap();
     drop(store);
-    assert_refused(dir.path(), "format 6".as_ref(), "start the newer version");
+    assert_refused(dir.path(), "format 7".as_ref(), "start the newer version");
 }
 
 #[test]

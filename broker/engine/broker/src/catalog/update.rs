@@ -54,6 +54,7 @@ pub async fn update<E: From<ProposalError>>(
 /// # Errors
 /// A vhost does not exist, or the catalog is unavailable.
 pub async fn change_policies(cluster: &dyn CatalogAccess, by: &str, change: PolicyChange) -> Result<(), ProposalError> {
+    let change = change.for_version(cluster.catalog().version());
     if cluster.catalog().supports(Capability::AtomicUpdates) {
         return cluster.propose(by, Command::ChangePolicies(change)).await.map(drop);
     }
@@ -70,6 +71,7 @@ pub async fn change_policies_if(
     change: PolicyChange,
     condition: impl Fn(&State) -> bool,
 ) -> Result<bool, ProposalError> {
+    let change = change.for_version(cluster.catalog().version());
     if cluster.catalog().supports(Capability::AtomicUpdates) {
         let plan = |catalog: &State| Ok(condition(catalog).then(|| Command::ChangePolicies(change.clone())));
         return update(cluster, by, Subject::Policies, plan).await;

@@ -117,6 +117,27 @@ impl Operations<'_> {
         Ok(queue)
     }
 
+    /// Finds a queue for `basic.get`. As in RabbitMQ, a quorum queue with a single active consumer refuses it, so that no
+    /// message is processed beside that consumer's.
+    ///
+    /// # Errors
+    /// See [`OperationError`].
+    pub fn queue_to_get_from(&self, name: &str) -> Result<QueueId, OperationError> {
+        let id = self.queue_to_take_from(name, "basic.get")?;
+        let is_locked = self.catalog.queue(id).is_some_and(|queue| {
+            let is_single_active = queue.arguments.get("x-single-active-consumer") == Some(&Value::Bool(true));
+            is_single_active && queue.kind() == QueueType::Quorum
+        });
+        if is_locked {
+            return Err(OperationError::Locked(format!(
+                "cannot obtain access to locked {}. basic.get operations are not supported by quorum queues with \
+                 single active consumer",
+                self.access.queue(name)
+            )));
+        }
+        Ok(id)
+    }
+
     fn refuse_stream(&self, queue: QueueId, name: &str, what: &str) -> Result<(), OperationError> {
         if self.is_stream(queue) { Err(not_for_streams(what, self.access.queue(name))) } else { Ok(()) }
     }
@@ -211,8 +232,7 @@ impl Operations<'_> {
 }
 
 /// The error for an operation that streams do not support, with RabbitMQ's text.
-#[must_use]
-pub fn not_for_streams(what: &str, resource: impl Display) -> OperationError {
+pub(super) fn not_for_streams(what: &str, resource: impl Display) -> OperationError {
     OperationError::NotSupported(format!("{what} not supported by stream queues {resource}"))
 }
 

@@ -23,7 +23,7 @@ mod topology;
 use warren_catalog::{DeprecatedFeature, Refusal};
 
 pub use access::{Access, Visitor};
-pub use consume::{Consuming, Granted, not_for_streams};
+pub use consume::{Consuming, Granted};
 pub use publish::{Destinations, PublishRouter, PublishSource, Published};
 pub use replicas::{Election, PLACEMENT_TAG};
 pub use routes::RouteCache;
@@ -43,6 +43,9 @@ pub enum OperationError {
     /// The request is invalid, or does not fit the queue that it names.
     #[error("{0}")]
     PreconditionFailed(String),
+    /// Only the queue's single active consumer may take its messages.
+    #[error("{0}")]
+    Locked(String),
     /// Queues of this kind do not support it.
     #[error("{0}")]
     NotSupported(String),

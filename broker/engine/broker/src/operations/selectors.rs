@@ -20,7 +20,7 @@ pub fn queue_selector(arguments: &Arguments) -> Option<Selector> {
 pub(super) fn check_queue(catalog: &State, resource: &Resource, arguments: &Arguments) -> Result<(), OperationError> {
     let selector = read(catalog, resource, arguments, &[(SELECTOR, Dialect::Jms)])?;
     if selector.is_some() && warren_catalog::streams::is_stream(arguments) {
-        return Err(super::not_for_streams(SELECTOR, resource));
+        return Err(super::consume::not_for_streams(SELECTOR, resource));
     }
     Ok(())
 }

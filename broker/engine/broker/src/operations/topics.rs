@@ -1,6 +1,6 @@
 //! Looks up, creates, grows and deletes topics: streams and super streams. See [`warren_catalog::topics`].
 //!
-//! A lookup needs no permission, like a passive declaration. A change returns one command for the catalog.
+//! A lookup needs no permission. A change returns one command for the catalog.
 
 use std::sync::Arc;
 

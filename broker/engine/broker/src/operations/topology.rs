@@ -3,7 +3,7 @@
 use warren_catalog::links::{self, LinkConflict};
 use warren_catalog::{
     Bind, Binding, Command, DeclareExchange, DeclareQueue, DeprecatedFeature, Destination, DestinationName,
-    ExchangeKind, Owner, Refusal, State, Verb,
+    ExchangeKind, Owner, Refusal, Resource, State, Verb,
 };
 use warren_replication::types::QueueId;
 
@@ -148,6 +148,19 @@ impl Operations<'_> {
         ];
         let denied = features.into_iter().find(|(feature, is_used)| *is_used && self.catalog.denies(*feature));
         denied.map_or(Ok(()), |(feature, _)| Err(OperationError::Denied(feature)))
+    }
+
+    /// Checks that the user may declare a queue or an exchange passively. With the semantics of RabbitMQ 4.3, that needs
+    /// any one permission for it.
+    ///
+    /// # Errors
+    /// [`OperationError::AccessRefused`], as for a declaration.
+    pub fn check_passive(&self, resource: &Resource) -> Result<(), OperationError> {
+        if !self.catalog.follows_4_3() {
+            return Ok(());
+        }
+        let check = |verb| self.access.check(self.catalog, verb, resource);
+        check(Verb::Read).or_else(|_| check(Verb::Write)).or_else(|_| check(Verb::Configure))
     }
 
     /// Finds a queue. The user needs the given permission, and no other connection may own the

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use tracing::warn;
-use warren_catalog::{Capability, Queue, State, Value};
+use warren_catalog::{Capability, Queue, State};
 use warren_convert::view::{delay, mark};
 use warren_convert::{CODEC, Metadata, Original};
 use warren_message::{Message, Origin, RemoteQueue};
@@ -90,8 +90,8 @@ impl Moving {
     /// Records that a target cannot accept the message now. Returns whether other messages would fail too.
     fn obstructed(&mut self, catalog: &State, target: QueueId) -> bool {
         // A message that can never fit must not wait at the head of the target's backlog.
-        let limit = catalog.queue(target).and_then(max_bytes).filter(|_| !self.is_notice);
-        let fits = limit.is_none_or(|limit| self.transfer.message.body.len() as u64 <= limit);
+        let limit = catalog.queue(target).and_then(|queue| largest_body(catalog, queue)).filter(|_| !self.is_notice);
+        let fits = limit.is_none_or(|limit| CODEC.payload_size(&self.transfer.message) <= limit);
         if !fits {
             self.routed.retain(|routed| *routed != target);
         }
@@ -198,7 +198,7 @@ impl Mover {
     pub(super) fn answers(&mut self, catalog: &State, now: Instant, answers: Vec<(u16, ToChannel)>) {
         for (queue, outcome, sequences) in answers.iter().filter_map(|(_, event)| publish_answer(event)) {
             for sequence in sequences {
-                self.answered(catalog, sequence, queue, outcome == Published::Rejected, now);
+                self.answered(catalog, sequence, queue, Published::from(outcome) == Published::Rejected, now);
             }
         }
     }
@@ -404,10 +404,10 @@ fn is_unavailable(queue: &Queue) -> bool {
     assignment.leader.is_none() || assignment.isr.len() < assignment.min_in_sync as usize
 }
 
-/// The queue's limit on the bytes of message bodies, by its arguments and its policy.
-fn max_bytes(queue: &Queue) -> Option<u64> {
-    let argument = queue.arguments.get("x-max-length-bytes").and_then(Value::as_integer);
-    argument.and_then(|bytes| u64::try_from(bytes).ok()).into_iter().chain(queue.plan.limits.max_length_bytes).min()
+/// The size in bytes of the largest body that the queue can ever accept. A quorum queue accepts any while it is not
+/// above its limit.
+fn largest_body(catalog: &State, queue: &Queue) -> Option<u64> {
+    catalog.limits_in_force(queue).max_length_bytes.filter(|_| queue.kind() == QueueType::Classic)
 }
 
 /// Rewrites the headers of a message whose delay has elapsed.

@@ -29,9 +29,9 @@ impl Channel {
     /// immediately.
     ///
     /// # Errors
-    /// The queue does not exist, is a stream, or may not be read.
+    /// The queue does not exist, is a stream, is a quorum queue with a single active consumer, or may not be read.
     pub fn get(&mut self, ctx: &mut Context, name: &str, no_ack: bool) -> Result<(), ChannelError> {
-        let queue = ctx.operate(|operations| operations.queue_to_take_from(name, "basic.get"))?;
+        let queue = ctx.operate(|operations| operations.queue_to_get_from(name))?;
         ctx.await_current_names()?;
         let request = ctx.clients.next_request_id();
         self.queues.insert(queue, true, |queue| ctx.queue_exists(queue));

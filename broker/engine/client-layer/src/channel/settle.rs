@@ -1,7 +1,6 @@
 //! Acknowledges, rejects and requeues the messages that a client holds.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use warren_broker::operations::not_for_streams;
 use warren_message::Annotation;
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
@@ -127,19 +126,20 @@ impl Channel {
     }
 
     /// Returns all unacknowledged messages to their queues, and replies [`Reply::Done`](super::Reply::Done) when they
-    /// are available to other clients.
+    /// are available to other clients. The deliveries of a stream count as acknowledged.
     ///
     /// # Errors
-    /// The client holds messages of a stream.
+    /// A queue does not answer.
     pub fn recover(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
-        if let Some(name) = self.unacked.iter().find_map(|(_, delivery)| self.streams.names.get(&delivery.queue)) {
-            return Err(not_for_streams("basic.recover", ctx.access.queue(name)).into());
-        }
         let requeued = self.unacked.len() as u64;
         self.count(ctx, |counters| counters.requeued += requeued);
         let mut by_queue: FxHashMap<QueueId, Vec<Offset>> = FxHashMap::default();
         self.unacked.take_all(|_, delivery| {
-            by_queue.entry(delivery.queue).or_default().extend((!delivery.is_requeued).then_some(delivery.offset));
+            if self.streams.is_stream(delivery.queue) {
+                dispose(ctx, &mut self.streams, self.number, delivery, Disposition::Return);
+            } else {
+                by_queue.entry(delivery.queue).or_default().extend((!delivery.is_requeued).then_some(delivery.offset));
+            }
         });
         let queues: Vec<QueueId> = by_queue.keys().copied().collect();
         for (queue, offsets) in by_queue.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {

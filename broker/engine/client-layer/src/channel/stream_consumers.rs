@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use warren_convert::view::{mark, notify};
 use warren_message::{Malformed, Message};
 use warren_queue_messages::{ReadFrom, Reading};
@@ -21,8 +21,8 @@ const MAX_UNPACKED: usize = 64 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct StreamConsumers {
-    /// The streams that the channel has consumed from, with their names for errors.
-    pub(super) names: FxHashMap<QueueId, String>,
+    /// The streams that the channel has consumed from.
+    queues: FxHashSet<QueueId>,
     consumers: FxHashMap<u64, StreamConsumer>,
 }
 
@@ -94,14 +94,14 @@ impl StreamConsumers {
     pub(super) fn add(
         &mut self,
         number: u64,
-        (queue, name): (QueueId, &str),
+        queue: QueueId,
         reading: &Reading,
         prefetch: u32,
         selector: Option<Selector>,
     ) {
         let from = if let ReadFrom::Offset(offset) = reading.from { offset } else { Offset(0) };
         let selection = Selection { filter: reading.filter.clone(), selector };
-        self.names.insert(queue, name.to_owned());
+        self.queues.insert(queue);
         self.consumers.insert(number, StreamConsumer { from, selection, prefetch, ..StreamConsumer::default() });
     }
 
@@ -111,7 +111,7 @@ impl StreamConsumers {
 
     #[inline]
     pub(super) fn is_stream(&self, queue: QueueId) -> bool {
-        !self.names.is_empty() && self.names.contains_key(&queue)
+        !self.queues.is_empty() && self.queues.contains(&queue)
     }
 
     /// Whether any message from a leader has not been delivered yet.

@@ -133,7 +133,10 @@ impl Channel {
         }
         let request = Box::new(request);
         if request.passive {
-            let queue = ctx.operate(|operations| operations.queue(&request.name, None))?;
+            let queue = ctx.operate(|operations| {
+                operations.check_passive(&operations.access.queue(&request.name))?;
+                operations.queue(&request.name, None)
+            })?;
             ctx.await_current_names()?;
             self.count_messages(ctx, queue, AfterCount::Declared { name: request.name.clone(), request });
             return Ok(());

@@ -2,8 +2,9 @@
 
 use std::hash::Hash;
 
-use super::{Consumer, Consumers};
+use super::{Consumer, Consumers, Holder};
 use crate::credit::Credit;
+use crate::selections::SelectionId;
 
 impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(super) fn consumer(&self, key: &K) -> Option<&Consumer> {
@@ -36,6 +37,26 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 
     pub(crate) fn credit(&self, key: &K) -> Option<u32> {
         self.consumer(key).map(|consumer| consumer.credit.left())
+    }
+
+    /// How many more messages the consumers accept without settling any, or `max` if that is less. A consumer whose
+    /// window is full of bytes counts, because it waits only for its socket.
+    pub(crate) fn room(&self, selection: impl Fn(Option<SelectionId>) -> bool, max: u64) -> u64 {
+        if self.is_paused || self.attached == 0 || self.challenger().is_some() {
+            return 0;
+        }
+        let mut room = 0;
+        for (holder, slot) in self.slots.iter().zip(0..) {
+            let Some(Holder { held, consumer: Some(consumer), .. }) = holder else { continue };
+            let is_served = !consumer.suspended && (!self.single || self.active == Some(slot));
+            if is_served && consumer.options.site.is_none() && selection(consumer.selection) {
+                room += consumer.room(*held, self.window).min(consumer.credit.left().into());
+            }
+            if room >= max {
+                return max;
+            }
+        }
+        room
     }
 
     pub(crate) fn next_turn(&self) -> u64 {

@@ -89,6 +89,22 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.delayed.len() > 0
     }
 
+    /// The number of delayed messages.
+    #[must_use]
+    pub fn delayed_count(&self) -> u64 {
+        self.delayed.len()
+    }
+
+    /// Retires all delayed messages. Returns their ranges, ascending.
+    pub fn purge_delayed(&mut self) -> Vec<std::ops::Range<u64>> {
+        let ranges = self.delayed.messages.take_all();
+        self.delayed.times.clear();
+        for range in &ranges {
+            self.leaving.insert(range.clone());
+        }
+        ranges
+    }
+
     /// Up to `limit` due times and offsets of ready messages that follow `after`, ascending.
     #[must_use]
     pub fn due_after(&self, after: (u64, u64), limit: usize) -> Vec<(u64, u64)> {

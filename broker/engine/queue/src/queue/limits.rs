@@ -4,6 +4,26 @@ use std::hash::Hash;
 
 use super::{Arrival, Queue, Stage};
 use crate::MAX_DUE;
+use crate::requeued::FRONT;
+
+/// A number of messages, and the bytes of their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// The number of messages.
+    pub messages: u64,
+    /// The bytes of their bodies.
+    pub bytes: u64,
+}
+
+impl Volume {
+    /// This many of its messages, if all have the same size.
+    #[must_use]
+    pub fn part(self, messages: u64) -> Self {
+        let messages = messages.min(self.messages);
+        let bytes = (u128::from(self.bytes) * u128::from(messages)).checked_div(self.messages.into()).unwrap_or(0);
+        Self { messages, bytes: bytes as u64 }
+    }
+}
 
 impl<K: Copy + Eq + Hash> Queue<K> {
     /// Adds a committed message. If it is in the queue already, only its priority, due time and body size are updated.
@@ -81,18 +101,44 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.is_behind && self.timetable.next().is_some()
     }
 
+    /// The ready messages that a consumer without a selector has room for. They wait only for the next turn or for the
+    /// consumer's socket, so they do not count towards length limits. Their bytes are estimated from the mean.
+    #[must_use]
+    pub fn awaited(&self) -> Volume {
+        let (ready, unblocked) = (self.ready.all(), self.ready.unblocked().len());
+        let messages = if unblocked == 0 { 0 } else { self.consumers.room(|it| it.is_none(), unblocked) };
+        Volume { messages: ready.len(), bytes: ready.body_bytes() }.part(messages)
+    }
+
+    /// How many further messages the consumers have room for after the [awaited](Self::awaited) ones, up to `max`.
+    #[must_use]
+    pub fn spare_room(&self, max: u64) -> u64 {
+        let awaited = self.awaited().messages;
+        self.consumers.room(|_| true, awaited.saturating_add(max)) - awaited
+    }
+
     /// Retires messages from the head of the queue until it is within these limits on the number of ready messages and
     /// on the bytes of their bodies.
     pub fn take_excess(&mut self, max_length: Option<u64>, max_bytes: Option<u64>) -> Vec<u64> {
         let mut excess = Vec::new();
-        while max_length.is_some_and(|max| self.ready.all().len() > max)
-            || max_bytes.is_some_and(|max| self.ready.all().body_bytes() > max)
-        {
+        while self.exceeds(max_length, max_bytes) {
             let Some(offset) = self.ready.drop_head() else { break };
             self.leaving.insert_one(offset);
             excess.push(offset);
         }
         excess
+    }
+
+    /// Whether the ready messages exceed one of these limits.
+    #[must_use]
+    pub fn exceeds(&self, max_length: Option<u64>, max_bytes: Option<u64>) -> bool {
+        let ready = self.ready.all();
+        max_length.is_some_and(|max| ready.len() > max) || max_bytes.is_some_and(|max| ready.body_bytes() > max)
+    }
+
+    /// Moves a ready message before all others, except those that were moved there earlier.
+    pub fn move_to_front(&mut self, offset: u64) {
+        self.restore_move_to_back(offset, FRONT);
     }
 
     /// Moves a ready message behind all messages that are in the queue now.
@@ -112,6 +158,12 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     #[must_use]
     pub fn body_bytes(&self) -> u64 {
         self.ready.all().body_bytes()
+    }
+
+    /// Bytes of the bodies of all messages, ready or not, if a rule limits them; otherwise 0.
+    #[must_use]
+    pub fn total_body_bytes(&self) -> u64 {
+        self.ready.all().total_body_bytes()
     }
 
     /// The mean body size of all messages, ready or not, if a rule limits bytes; otherwise 0.

@@ -28,6 +28,7 @@ use crate::timetable::Timetable;
 use delayed::Delayed;
 pub use groups::{GroupSummary, TopGroups};
 pub use invariants::Violation;
+pub use limits::Volume;
 use notifications::Notifications;
 use reserved::Reserved;
 pub use selective::Contender;

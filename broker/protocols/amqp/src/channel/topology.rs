@@ -14,6 +14,7 @@ impl Call<'_> {
         let (vhost, name) = (self.ctx.info().vhost.clone(), exchange_name(declare.exchange.as_str())?);
         if declare.passive {
             return self.change(declare.nowait, exchange::DeclareOk, |operations| {
+                operations.check_passive(&operations.access.exchange(&name))?;
                 operations.catalog.exchange(&vhost, &name)?;
                 Ok(None)
             });

@@ -81,8 +81,12 @@ impl Inherited {
         let cap =
             |limit: u64, source| ((limit.min(i64::MAX as u64).to_string(), source), own.is_none_or(|own| limit < own));
         let is_limited = settings.deletes() || !settings.has_kafka_retention();
-        let retention =
-            |limit: Option<u64>| limit.filter(|_| is_limited).map_or_else(default, |it| cap(it, SOURCE_POLICY));
+        let retention = |limit: Option<u64>| {
+            let Some(limit) = limit.filter(|_| is_limited) else { return default() };
+            let (value, is_lower) = cap(limit, SOURCE_POLICY);
+            // Under RabbitMQ's rules, a policy also extends a stream's own limit.
+            (value, is_lower || !settings.has_kafka_retention())
+        };
         match (key.name, settings.get(TIMESTAMP_DIFFERENCE)) {
             (RETENTION_MS, _) => retention(self.max_age),
             (RETENTION_BYTES, _) => retention(self.max_bytes),

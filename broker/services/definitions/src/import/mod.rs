@@ -6,6 +6,9 @@
 mod access;
 mod apply;
 mod defects;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod matching_tests;
 mod overwritten;
 mod settings;
 #[cfg(test)]
@@ -20,7 +23,7 @@ use serde_json::{Map, Value, json};
 use warren_broker::monitoring::events;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
-use warren_policy::Policy;
+use warren_policy::{Matching, Policy};
 use warren_service::Cluster;
 
 use crate::error::{ImportError, InputError};
@@ -99,6 +102,8 @@ pub struct Import {
     only: Option<String>,
     /// Warren exported the file, so its patterns and queue types mean what they mean here.
     is_own_export: bool,
+    /// The rule for matching of the file's policies that name none.
+    matching: Matching,
     /// Whether passwords get SCRAM verifiers.
     for_scram: bool,
     /// Limits of vhosts. They come last, so that they do not keep out what is imported.
@@ -120,6 +125,10 @@ impl Import {
         let Value::Object(mut all) = parsed else { return Err(ImportError::NotJson("expected an object".to_owned())) };
         let trial = cluster.catalog().clone();
         let owner = Owner { process: cluster.process(), connection: 0 };
+        let is_own_export =
+            all.get("explanation").and_then(Value::as_str).is_some_and(|by| by.starts_with(EXPORTED_BY));
+        let has_version = ["rabbit_version", "rabbitmq_version"].into_iter().any(|field| all.contains_key(field));
+        let matching = if has_version { Matching::RabbitMq } else { trial.policy_matching() };
         let mut plan = Self {
             locations: Locations::of(text),
             phases: Vec::new(),
@@ -130,7 +139,8 @@ impl Import {
             owner,
             cluster: cluster.configured_name().to_owned(),
             only: only.map(str::to_owned),
-            is_own_export: all.get("explanation").and_then(Value::as_str).is_some_and(|by| by.starts_with(EXPORTED_BY)),
+            is_own_export,
+            matching,
             for_scram: warren_broker::auth::scram::is_enabled(cluster),
             limits: Vec::new(),
             unbound_topics: Vec::new(),

@@ -4,8 +4,9 @@ use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
 use warren_broker::authorization::owned::Owned;
 use warren_catalog::{Capability, Command, ParameterKey, PolicyChange, Removal};
+use warren_http_client::model::NATIVE_POLICY;
 use warren_links::ParameterError;
-use warren_policy::Policy;
+use warren_policy::{Matching, Policy, QueueType};
 use warren_service::globals;
 
 use super::{EntryError, Import, NAMED, Step};
@@ -54,6 +55,9 @@ impl Import {
     ) -> Result<(), EntryError> {
         let vhost = self.vhost(&row)?;
         self.correct_policy(&mut row, location);
+        if self.is_own_export && !self.adopt_own_policy(&mut row, location) {
+            return Ok(());
+        }
         let native = native::read(&row)?;
         self.respell(row.get_mut("pattern"), location);
         self.respell(row.get_mut("definition").and_then(|keys| keys.get_mut("federation-upstream-pattern")), location);
@@ -61,10 +65,12 @@ impl Import {
         let name = body.text_or_empty("name").to_owned();
         let key = policies::key(&vhost, &name, operator);
         if let Some(native) = native {
-            let native = Policy { vhost: vhost.clone(), name: name.clone(), operator, ..native };
+            let mut native = Policy { vhost: vhost.clone(), name: name.clone(), operator, ..native };
+            native.limits.expires.take_if(|millis| *millis == 0);
             // The readable fields may have been edited since the export.
             let (edited, written) = policies::read(&vhost, &name, operator, &body)?;
-            let policy = policies::merge(&native, policies::derived(&native), edited).map_err(InputError::from)?;
+            let mut policy = policies::merge(&native, policies::derived(&native), edited).map_err(InputError::from)?;
+            policy.matching = policies::named_matching(&body)?.unwrap_or(native.matching);
             // Like all policies of a policy file, it needs no parameter with its written form.
             let is_derived = body.object("definition") == policies::derived(&policy);
             let written = (!is_derived).then(|| Value::Object(written).to_string());
@@ -74,17 +80,48 @@ impl Import {
             };
             return Ok(());
         }
-        let wanted = policies::Wanted::read(&self.trial, &vhost, &name, operator, &body)?;
+        let wanted = policies::Wanted::read_from(self.matching, &self.trial, (&vhost, &name), operator, &body)?;
         if let Ok(definition) = serde_json::from_value(body.any("definition")) {
             for (key, meaning) in notes::of_policy(&definition, &wanted.policy) {
                 self.note(location, format!("`{key}`: {meaning}"));
             }
+        }
+        let is_decided = self.is_own_export || policies::named_matching(&body)?.is_some();
+        if !is_decided && self.matching == Matching::RabbitMq && wanted.policy.matching == Matching::Warren {
+            self.note_kept_matching(&wanted.policy, location);
         }
         match wanted.is_in_effect(&self.trial) {
             true => self.policies.remove(&key),
             false => self.policies.insert(key, wanted.into_entry()),
         };
         Ok(())
+    }
+
+    /// Prepares a policy that Warren has exported. Returns false if nothing remains of it.
+    fn adopt_own_policy(&mut self, row: &mut Map<String, Value>, location: Location) -> bool {
+        let matching = row.remove(native::EXPORTED_MATCHING).unwrap_or_else(|| Matching::Warren.name().into());
+        row.entry(policies::MATCHING).or_insert(matching);
+        let has_native = row.contains_key(NATIVE_POLICY);
+        let Some(Value::Object(definition)) = row.get_mut("definition") else { return true };
+        if definition.get("expires").is_none_or(|millis| millis != 0) {
+            return true;
+        }
+        definition.remove("expires");
+        self.warn(location, "`expires` is 0, which would delete unused queues immediately: the key is skipped");
+        has_native || !definition.is_empty()
+    }
+
+    /// Reports a policy of RabbitMQ that follows Warren's rule for matching, if that makes a difference.
+    fn note_kept_matching(&mut self, policy: &Policy, location: Location) {
+        let differs = |kind: &QueueType| policy.applies_to(*kind) != policy.applies_under(Matching::RabbitMq, *kind);
+        let kinds: Vec<&str> = QueueType::ALL.into_iter().filter(differs).map(QueueType::plural).collect();
+        if !kinds.is_empty() {
+            let kinds = kinds.join(" and ");
+            self.note(
+                location,
+                format!("keeps Warren's rule for matching, so unlike in RabbitMQ it applies to {kinds}"),
+            );
+        }
     }
 
     /// Sets the policies that have changed, all in one step.
@@ -103,6 +140,7 @@ impl Import {
         for key in ["name", "vhost"] {
             policy.insert(key.to_owned(), row.get(key).cloned().unwrap_or_default());
         }
+        policy.extend(row.get_key_value(native::EXPORTED_MATCHING).map(|(key, rule)| (key.clone(), rule.clone())));
         self.policy(policy, true, location)
     }
 

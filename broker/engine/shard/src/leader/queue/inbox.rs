@@ -139,7 +139,7 @@ impl Leader {
                 for (offset, count) in offsets {
                     if shared.queue.holder(offset.0).is_some_and(|it| (it.key.process, it.count) == (from, count)) {
                         shared.queue.release(offset.0);
-                        retirement.retries.released(offset, &mut shared.queue, log);
+                        retirement.retries.released(offset, shared, log);
                     }
                 }
             }

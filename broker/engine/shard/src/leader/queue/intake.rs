@@ -248,6 +248,6 @@ fn arrival(
         priority: rules.priorities.rank(envelope.priority, codec, message),
         due: wait.map(|wait| time.saturating_add(wait)),
         weight: crate::leader::weight(message),
-        body: u32::try_from(message.body.len()).unwrap_or(u32::MAX),
+        body: u32::try_from(codec.payload_size(message)).unwrap_or(u32::MAX),
     }
 }

@@ -1,6 +1,7 @@
 //! The rules of a queue on a leader with one replica: expiry, dead letters, length limits and priorities.
 
 mod backlog;
+mod bursts;
 mod clocks;
 mod consumers;
 mod copies;

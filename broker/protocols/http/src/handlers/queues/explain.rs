@@ -3,10 +3,9 @@
 use axum::Json;
 use axum::extract::Path;
 use serde_json::Value;
-use warren_catalog::Queue;
 use warren_http_client::model::{ConsumerProgress, Diagnosis};
 use warren_metrics::history::{Samples, Span};
-use warren_policy::{Limits, Overflow};
+use warren_policy::Limits;
 
 use super::{Shown, diagnosis, forecast, partitions, samples};
 use crate::auth::User;
@@ -63,7 +62,7 @@ pub(crate) async fn explain(
     };
     diagnosis::complete(&mut diagnosis, &row, &report);
     // Each partition has the limits of its own. The forecast assumes that they fill evenly.
-    let (each, partitions) = (limits(queue), catalog.partitions(id).count() as u64);
+    let (each, partitions) = (catalog.limits_in_force(queue), catalog.partitions(id).count() as u64);
     let [max_length, max_length_bytes] =
         [each.max_length, each.max_length_bytes].map(|limit| limit.map(|limit| limit.saturating_mul(partitions)));
     diagnosis.forecast = forecast::of(&diagnosis, &row, &Limits { max_length, max_length_bytes, ..each });
@@ -89,21 +88,4 @@ fn progress(mut row: Value) -> Option<ConsumerProgress> {
         consumer.client_name.clone_from(&consumer.connection_name);
     }
     Some(consumer)
-}
-
-/// The limits that a queue has from its arguments and its policy.
-pub(super) fn limits(queue: &Queue) -> Limits {
-    let policy = &queue.plan.limits;
-    let number = |key: &str| u64::try_from(queue.arguments.get(key)?.as_integer()?).ok();
-    let lower = |key: &str, policy: Option<u64>| number(key).into_iter().chain(policy).min();
-    let overflow = queue.arguments.get("x-overflow").and_then(|overflow| overflow.as_str());
-    let overflow = overflow
-        .map(|name| if name == Overflow::DropHead.as_str() { Overflow::DropHead } else { Overflow::RejectPublish });
-    Limits {
-        message_ttl: lower("x-message-ttl", policy.message_ttl),
-        max_length: lower("x-max-length", policy.max_length),
-        max_length_bytes: lower("x-max-length-bytes", policy.max_length_bytes),
-        overflow: overflow.or(policy.overflow),
-        ..Limits::default()
-    }
 }

@@ -55,9 +55,7 @@ pub(crate) fn declared(
         insert("members", json!(replicas.iter().filter_map(name).collect::<Vec<_>>()));
         insert("online", json!(replicas.iter().filter(|node| is_up(node)).filter_map(name).collect::<Vec<_>>()));
         if kind == QueueType::Quorum {
-            let argument = queue.arguments.get("x-delivery-limit").and_then(|limit| limit.as_integer());
-            let by_policy = queue.plan.limits.delivery_limit.map(i64::from);
-            let limit = argument.filter(|limit| *limit >= 0).into_iter().chain(by_policy).min();
+            let limit = catalog.limits_in_force(queue).delivery_limit;
             insert("delivery_limit", limit.map_or_else(|| "unlimited".into(), Value::from));
         }
     }

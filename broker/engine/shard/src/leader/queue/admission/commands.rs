@@ -13,6 +13,7 @@ use warren_queue::Capability;
 use warren_queue_messages::ToLeader;
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
+use warren_replication::room::Room;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::types::{NodeId, Offset, Session};
 
@@ -145,7 +146,7 @@ fn apply(
     let targets = intake.schedule.waiting(queue, &id);
     let mut messages = vec![(sequence, message)];
     let senders = common.senders.take(&mut messages, log);
-    let refusal = targets.is_empty().then(|| Box::new(Terms { room: Some((0, 0)), ..Terms::default() }));
+    let refusal = targets.is_empty().then(|| Box::new(Terms { room: Some(Room::default()), ..Terms::default() }));
     if refusal.is_none() {
         messages = vec![(sequence, StoredCommand { command, targets: targets.clone() }.write())];
     }

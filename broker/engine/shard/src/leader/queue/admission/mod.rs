@@ -8,6 +8,7 @@ mod commands;
 mod held;
 mod key_expiry;
 mod resizing;
+mod room;
 mod terms;
 
 use serde::{Deserialize, Serialize};
@@ -16,16 +17,16 @@ use warren_queue_messages::ToLeader;
 use warren_replication::step::Proposal;
 use warren_replication::types::{Clock, Offset, SessionKind};
 
-use super::{Lifecycle, Part, Retirement, Shared, Takeover};
+use super::{Lifecycle, Part, Retirement, Shared, Stage, Takeover};
 use crate::dedup_keys;
-use crate::leader::{Disconnect, Log, with_senders};
+use crate::leader::{Disconnect, Log, moves, with_senders};
 use crate::settings::Settings;
 use crate::wakeup::Wakeup;
 use commands::Commands;
 use held::HeldPublishes;
 use key_expiry::KeyExpiry;
 use resizing::Resizing;
-use terms::Uncommitted;
+use room::Uncommitted;
 
 /// The state that a step of admission may use.
 pub(super) struct Context<'a, 'log> {
@@ -89,16 +90,19 @@ impl Admission {
                     cx.lifecycle.touch(cx.log.clock.now);
                     cx.takeover.before_restore(messages.len(), &mut senders, cx.shared, cx.log);
                 }
-                let terms = with_senders(self.uncommitted.terms(session, &messages, cx), senders);
-                let counts_bytes = cx.shared.rules.refuses_when_full() && cx.shared.rules.max_bytes.is_some();
-                let (start, bytes) = (cx.log.replica.next_offset(), counts_bytes.then(|| terms::body_bytes(&messages)));
+                let mut terms = with_senders(terms::terms(&self.uncommitted, session, &messages, cx), senders);
+                if session.kind == SessionKind::Move {
+                    let is_examined = cx.shared.stage != Stage::Inheriting && !cx.shared.intake.has_more();
+                    let bodies = is_examined.then(|| cx.shared.queue.total_body_bytes());
+                    let (rules, codec) = (&cx.shared.rules, cx.settings.codec);
+                    moves::into_queue(terms.get_or_insert_default(), &messages, rules, bodies, codec, cx.log);
+                }
+                let (start, sizes) = (cx.log.replica.next_offset(), room::fitting_payloads(terms.as_deref()));
                 let entry = cx.log.propose(Proposal::Publish { session, floor, prev, messages, terms });
                 cx.shared.queries.publishing(session, entry);
                 let end = cx.log.replica.next_offset();
-                // Repeated publishes add nothing, and no commit would release their bytes.
-                if let Some(bytes) = bytes.filter(|_| end > start) {
-                    self.uncommitted.proposed(end, bytes);
-                }
+                // Repeated publishes and duplicates get no offset, and use no room.
+                self.uncommitted.proposed(end, sizes.into_iter().take((end.0 - start.0) as usize));
                 if session.kind == SessionKind::Restore {
                     cx.takeover.after_restore(cx.shared, cx.log);
                 }

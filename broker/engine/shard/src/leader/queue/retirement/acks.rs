@@ -231,7 +231,7 @@ impl Retirement {
         }
     }
 
-    /// Removes all ready messages. The purge is answered when their settles are committed.
+    /// Removes all ready messages, and as in RabbitMQ 4.3 the delayed ones. The purge is answered when their settles are committed.
     pub(crate) fn purge(&mut self, from: Process, request: u64, shared: &mut Shared, log: &mut Log<'_>) {
         if shared.queries.is_purging(from, request) {
             return;
@@ -240,7 +240,10 @@ impl Retirement {
         if let Some(purge) = self.acks.recent_purges.iter().find(|it| (it.from, it.request) == (from, request)) {
             return shared.common.outboxes.to(from).answers.push(ToEntry::Purged { request, messages: purge.messages });
         }
-        let purged = RangeSet::from_iter(shared.queue.purge());
+        let mut purged = RangeSet::from_iter(shared.queue.purge());
+        if shared.rules.follows_4_3() {
+            shared.queue.purge_delayed().into_iter().for_each(|range| purged.insert(range));
+        }
         self.acks.purged += purged.len();
         if shared.intake.has_more() {
             // The remaining messages may need notifications, so they are purged once they have been examined.
@@ -311,6 +314,8 @@ impl Retirement {
             self.retries.returned(queue, offset, now);
             if queue.moves_to_back(offset.0, count, rules) {
                 queue.move_to_back(offset.0);
+            } else if rules.returns_first {
+                queue.move_to_front(offset.0);
             }
         }
     }

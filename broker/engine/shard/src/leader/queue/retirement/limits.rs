@@ -4,8 +4,9 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Counts, Reason};
-use warren_replication::types::Moment;
+use warren_queue::{Counts, Reason, Volume};
+use warren_replication::queue_state::QueueState;
+use warren_replication::types::{Moment, Offset};
 
 use super::Retirement;
 use crate::leader::Log;
@@ -65,6 +66,12 @@ impl Retirement {
         self.discard(retired, Reason::MaxLength, shared, log);
     }
 
+    /// The number of refused publishes that are committed, and that [`Self::retire_refused`] has yet to retire.
+    pub(crate) fn unretired_refusals(&self, state: &QueueState) -> u64 {
+        let until = self.enforcement.refused_until;
+        state.refused().iter_from(until).map(|range| range.end - range.start.max(until)).sum()
+    }
+
     /// Makes the messages ready whose delay has ended. In a delay queue, they go to their exchange instead.
     fn end_delays(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
         if shared.queue.next_delay_end().is_some_and(|next| next <= log.time()) {
@@ -73,6 +80,9 @@ impl Retirement {
                 let mut due = shared.intake.schedule.due(&mut shared.queue, ended, log.time());
                 due.retain(|offset| shared.queue.retire(*offset));
                 self.discard(due, Reason::Due, shared, log);
+            } else if shared.rules.returns_first {
+                let was_returned = |offset: &u64| log.queue_state().count(Offset(*offset)) > 0;
+                ended.into_iter().filter(was_returned).for_each(|offset| shared.queue.move_to_front(offset));
             }
         }
     }
@@ -102,6 +112,12 @@ impl Retirement {
             let Counts { ready, unacked, .. } = queue.counts();
             (ready + unacked, queue.body_bytes() + unacked * queue.mean_body_size())
         });
+        if !queue.exceeds(max_length, max_bytes) {
+            return;
+        }
+        let Volume { messages, bytes } = queue.awaited();
+        let max_length = max_length.map(|max| max.saturating_add(messages));
+        let max_bytes = max_bytes.map(|max| max.saturating_add(bytes));
         let excess = queue.take_excess(max_length, max_bytes);
         self.discard(excess, Reason::MaxLength, shared, log);
     }

@@ -42,13 +42,16 @@ impl Retries {
     pub(in crate::leader::queue) fn released(
         &mut self,
         offset: Offset,
-        queue: &mut Queue<ConsumerKey>,
+        Shared { queue, rules, .. }: &mut Shared,
         log: &mut Log<'_>,
     ) {
         if let Some(time) = self.requested.remove(&offset.0)
             && queue.delay(offset.0, Some(time))
         {
             log.propose(Proposal::Note(Note::Paused(vec![(offset.0, time)])));
+        } else if rules.returns_first {
+            queue.move_to_front(offset.0);
+            log.propose(Proposal::Note(Note::MovedBack(vec![offset.0])));
         }
     }
 

@@ -1,5 +1,5 @@
 //! Counts the returns of messages, and notes their effects for the next leader: excuses, retry delays and moves to the
-//! back of the queue (§6.10).
+//! back or the front of the queue (§6.10).
 
 use warren_queue::{Capability, Cause};
 use warren_replication::notes::Note;
@@ -43,7 +43,7 @@ impl Retirement {
             if let Some(delay) = rules.retry_delay(cause, count.saturating_sub(excused)) {
                 self.retries.returning(offset, delay);
                 pauses.push((offset.0, log.clock.wall.saturating_add(delay)));
-            } else if queue.moves_to_back(offset.0, count, rules) {
+            } else if rules.returns_first || queue.moves_to_back(offset.0, count, rules) {
                 moved.push(offset.0);
             }
         }

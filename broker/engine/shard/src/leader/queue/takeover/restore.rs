@@ -84,7 +84,15 @@ impl Takeover {
         }
         if ranges.iter().any(|range| notes.has_moved_back(range.clone())) {
             // All of them move again, because their order is not that of their offsets.
-            notes.moved_back().into_iter().for_each(|(offset, next)| queue.restore_move_to_back(offset, next));
+            for (offset, next) in notes.moved_back() {
+                // The note has the order of the returns, and the delivery count tells the end of the queue.
+                match shared.rules.returns_first
+                    && !queue.moves_to_back(offset, state.count(Offset(offset)), &shared.rules)
+                {
+                    true => queue.move_to_front(offset),
+                    false => queue.restore_move_to_back(offset, next),
+                }
+            }
         }
         let mut leaving = Vec::new();
         for (code, noted) in notes.leaving() {
