@@ -148,6 +148,17 @@ class Targets(MoveTest):
                 stored = amqp.take(self.open(0), target, 5, prefetch=5, arguments={"x-stream-offset": "first"})
                 self.assertEqual(amqp.numbers(stored), list(range(5)))
 
+    def test_refused_moves_do_not_displace_the_messages_of_a_stream(self):
+        target = self.new_queue(STREAM | {"x-max-length-bytes": 4_000})
+        source = self.new_queue(numbers=range(60), size=100)
+        moved = sum(self.move("move", source, target)[0] for _ in range(12))
+        # All leaders check their streams every second, so the second removal here follows a check of the target.
+        clock = self.new_queue(STREAM | {"x-max-length-bytes": 1}, range(1))
+        for number in (1, 2):
+            self.fill(clock, [number])
+            eventually("checked", lambda: amqp.ready(self.channel, clock) == 1)
+        self.assertEqual((amqp.ready(self.channel, target), self.numbers(source)), (moved, list(range(moved, 60))))
+
 
 class Sources(MoveTest):
     def test_messages_that_stay_are_not_returned(self):

@@ -96,7 +96,10 @@ fn the_documented_defaults_are_those_of_the_parser() {
                 "required" => assert!(omitted.is_err(), "{key} is optional"),
                 value => {
                     let value = toml::from_str::<Table>(&format!("value = {value}")).unwrap().remove("value");
-                    assert_eq!(section.parse_with(key, value).unwrap(), omitted.unwrap(), "{key}");
+                    // A written key takes part in matching, whatever its value.
+                    let settings = |policy: Policy| Policy { typed_keys: BTreeSet::new(), ..policy };
+                    let given = section.parse_with(key, value);
+                    assert_eq!(settings(given.unwrap()), settings(omitted.unwrap()), "{key}");
                 }
             }
         }

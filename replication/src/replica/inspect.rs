@@ -223,6 +223,12 @@ impl Replica {
         self.state.log.span()
     }
 
+    /// The bytes of all applied entries. They are counted from an arbitrary point, so only differences are meaningful.
+    #[must_use]
+    pub fn applied_bytes(&self) -> u64 {
+        self.state.log.applied_bytes()
+    }
+
     /// The log in parts, beginning with the part that holds the offset. For each part: its first
     /// offset, the bytes of log from there to the end, and the time of its first entry. There are
     /// at most about two thousand parts, however long the log is.

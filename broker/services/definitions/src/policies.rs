@@ -178,18 +178,41 @@ pub(crate) fn is_complete(catalog: &State, policy: &Policy) -> bool {
 /// The body of a request that sets a policy exactly as it is, with its `settings`.
 #[must_use]
 pub fn with_settings(catalog: &State, policy: &Policy) -> Value {
-    let (settings, definition) = if is_complete(catalog, policy) {
-        (Map::new(), definition(catalog, policy))
-    } else {
-        let (settings, rest) = warren_policy_file::split(policy);
-        (settings, derived(&rest))
-    };
+    let (settings, definition) = settings_and_definition(catalog, policy);
     let mut body = fields(policy, definition);
     body.insert(SETTINGS.to_owned(), settings.into());
     if policy.matching != Matching::default() {
         body.insert(MATCHING.to_owned(), policy.matching.name().into());
     }
     body.into()
+}
+
+fn settings_and_definition(catalog: &State, policy: &Policy) -> (Map<String, Value>, Map<String, Value>) {
+    if is_complete(catalog, policy) {
+        return (Map::new(), definition(catalog, policy));
+    }
+    let (settings, rest) = warren_policy_file::split(policy);
+    (settings, derived(&rest))
+}
+
+/// Applies a request with `settings` to the `current` policy. `edited` is the policy of its other fields.
+fn edit_with_settings(
+    catalog: &State,
+    current: Option<&Policy>,
+    edited: Policy,
+    settings: &Map<String, Value>,
+) -> Result<Policy, InvalidPolicy> {
+    let mut policy = warren_policy_file::with_settings(edited, settings, current)?;
+    let Some(current) = current else { return Ok(policy) };
+    // RabbitMQ's key rounds an age to seconds.
+    let age = |policy: &Policy| derived(policy).remove("max-age");
+    if age(current) == age(&policy) {
+        policy.max_age = current.max_age;
+    }
+    let (_, shown) = settings_and_definition(catalog, current);
+    let shown = compile(&current.vhost, &current.name, current.operator, &fields(current, shown))?;
+    policy.typed_keys = warren_policy_file::merge_typed_keys(current, &shown, &policy);
+    Ok(policy)
 }
 
 /// The policy in effect with this name.
@@ -227,10 +250,16 @@ impl Wanted {
     /// # Errors
     /// The policy is invalid, or contradicts a setting that it keeps.
     pub fn read(catalog: &State, vhost: &str, name: &str, operator: bool, body: &Body) -> Result<Self, InputError> {
-        Self::read_from(catalog.policy_matching(), catalog, (vhost, name), operator, body)
+        Self::read_from(catalog.policy_matching(), catalog, (vhost, name), operator, body)?.unless_empty(body)
     }
 
-    /// Like [`Self::read`], for a body from a source whose policies follow the rule `source`.
+    /// Refuses a policy without keys and settings.
+    pub(crate) fn unless_empty(self, body: &Body) -> Result<Self, InputError> {
+        let is_empty = body.object("definition").is_empty() && warren_policy_file::split(&self.policy).0.is_empty();
+        if is_empty { Err(InputError::EmptyPolicy) } else { Ok(self) }
+    }
+
+    /// Like [`Self::read`], for a body from a source whose policies follow the rule `source`. It may be empty.
     pub(crate) fn read_from(
         source: Matching,
         catalog: &State,
@@ -242,15 +271,7 @@ impl Wanted {
         let current = find(catalog, vhost, name, operator);
         let edited_alone = edited.without_matching();
         let mut policy = match (body.any(SETTINGS), current) {
-            (Value::Object(settings), _) => {
-                let mut policy = warren_policy_file::with_settings(edited, &settings, current)?;
-                // RabbitMQ's key rounds an age to seconds.
-                let age = |policy: &Policy| derived(policy).remove("max-age");
-                if let Some(current) = current.filter(|current| age(current) == age(&policy)) {
-                    policy.max_age = current.max_age;
-                }
-                policy
-            }
+            (Value::Object(settings), _) => edit_with_settings(catalog, current, edited, &settings)?,
             (_, Some(current)) if !is_complete(catalog, current) => {
                 merge(current, definition(catalog, current), edited)?
             }
@@ -267,8 +288,7 @@ impl Wanted {
             (None, None) if !is_rabbitmqs => Matching::Warren,
             (None, _) => Matching::RabbitMq,
         };
-        let is_empty = body.object("definition").is_empty() && warren_policy_file::split(&policy).0.is_empty();
-        if is_empty { Err(InputError::EmptyPolicy) } else { Ok(Self { policy, written }) }
+        Ok(Self { policy, written })
     }
 
     /// Whether the catalog has this policy, and shows it as it was written.

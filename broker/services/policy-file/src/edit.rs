@@ -1,6 +1,8 @@
 //! Edits of single policies. RabbitMQ's keys express only a part of a policy, and tools write back what they have read.
 //! So an edit changes the settings whose keys differ from those that were shown, and keeps all others.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 use warren_policy::{Link, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
 
@@ -12,9 +14,7 @@ use crate::settings::{SETTINGS, identify, settings, table};
 /// # Errors
 /// The edit contradicts a setting that those keys cannot express.
 pub fn merge(current: &Policy, shown: &Policy, edited: Policy) -> Result<Policy, InvalidPolicy> {
-    let is_removed = |key: &String| shown.typed_keys.contains(key) && !edited.typed_keys.contains(key);
-    let kept = current.typed_keys.iter().filter(|key| !is_removed(key));
-    let typed_keys = kept.chain(edited.typed_keys.difference(&shown.typed_keys)).cloned().collect();
+    let typed_keys = merge_typed_keys(current, shown, &edited);
     let edited = Policy { matching: current.matching, typed_keys, ..edited };
     if current.without_matching() == shown.without_matching() {
         return Ok(edited);
@@ -42,6 +42,15 @@ pub fn merge(current: &Policy, shown: &Policy, edited: Policy) -> Result<Policy,
         ..edited
     };
     validated(merged)
+}
+
+/// The keys that decide about matching after an edit. Those that were not shown stay, because the policy would otherwise
+/// begin to limit other queues.
+#[must_use]
+pub fn merge_typed_keys(current: &Policy, shown: &Policy, edited: &Policy) -> BTreeSet<String> {
+    let is_removed = |key: &String| shown.typed_keys.contains(key) && !edited.typed_keys.contains(key);
+    let kept = current.typed_keys.iter().filter(|key| !is_removed(key));
+    kept.chain(edited.typed_keys.difference(&shown.typed_keys)).cloned().collect()
 }
 
 /// Gives a policy that was compiled from RabbitMQ's keys these `settings`. `current` is the policy that it replaces.

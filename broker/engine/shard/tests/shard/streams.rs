@@ -404,6 +404,25 @@ fn size_retention_removes_the_oldest_messages_and_readers_skip_them() {
 }
 
 #[test]
+fn only_a_new_message_displaces_messages_of_a_full_stream() {
+    let filled = |max_bytes| {
+        let mut node = Node::new(Rules { max_bytes, ..Rules::default() }, small());
+        (0..3).for_each(|_| node.publish(10));
+        node
+    };
+    let mut node = filled(Some(filled(None).status().bytes));
+    for epoch in 2..20 {
+        node.wait(2 * SECOND);
+        node.turns(vec![node.elected(epoch)]);
+    }
+    node.wait(2 * SECOND);
+    assert_eq!(node.status().ready, 30);
+    node.publish(1);
+    node.wait(2 * SECOND);
+    assert!(node.status().ready < 30);
+}
+
+#[test]
 fn a_burst_is_trimmed_to_the_size_limit_before_the_next_periodic_check() {
     let mut node = Node::new(Rules { max_bytes: Some(100_000), ..Rules::default() }, small());
     for _ in 0..100 {

@@ -77,6 +77,20 @@ async fn an_edit_keeps_the_rule_unless_it_names_one() {
 }
 
 #[tokio::test]
+async fn writing_back_what_was_shown_keeps_the_keys_of_a_file() {
+    let cluster = cluster(VERSION, Matching::Warren);
+    let policy = warren_policy_file::from_json(with(lazy(3), "matching", "rabbitmq".into())).unwrap();
+    cluster.agree(&Command::ApplyPolicies { revision: 1, policies: vec![policy.clone()] });
+    let with_settings = policies::with_settings(&cluster.catalog(), &policy);
+    let row = policies::rows(&cluster.catalog(), false).remove(0);
+    for shown in [with_settings, row] {
+        assert_eq!(shown["definition"], json!({"max-length": 3}));
+        put(&cluster, &shown).await;
+        assert!(!limits_quorum_queues(&cluster), "{shown}");
+    }
+}
+
+#[tokio::test]
 async fn a_policy_from_before_the_upgrade_keeps_its_rule_until_it_changes() {
     let cluster = cluster(10, Matching::RabbitMq);
     import_from_rabbitmq(&cluster, &lazy(3)).await;
@@ -130,5 +144,23 @@ async fn an_expiry_of_zero_from_an_earlier_release_is_removed() {
     for cluster in [upgraded, restored] {
         let limits = cluster.catalog().policies().plan("/", "q", QueueType::Classic, true).limits;
         assert_eq!((limits.expires, limits.max_length), (None, Some(3)));
+    }
+}
+
+#[tokio::test]
+async fn a_policy_that_loses_its_only_key_still_shadows_the_next_one() {
+    let from_file = |name: &str, priority: i64, definition: Value| {
+        let source = json!({"name": name, "pattern": "", "priority": priority, "definition": definition});
+        warren_policy_file::from_json(source).unwrap().for_version(10)
+    };
+    let upgraded = cluster(10, Matching::Warren);
+    let policies = vec![from_file("clamped", 1, json!({"expires": 1})), from_file("next", 0, json!({"max-length": 1}))];
+    upgraded.agree(&Command::ApplyPolicies { revision: 1, policies });
+    upgraded.agree(&Command::RaiseVersion { to: VERSION });
+    let restored = cluster(VERSION, Matching::Warren);
+    load(&restored, exported(&upgraded).to_string()).await.unwrap();
+    for cluster in [upgraded, restored] {
+        let limits = cluster.catalog().policies().plan("/", "q", QueueType::Classic, true).limits;
+        assert_eq!((limits.expires, limits.max_length), (None, None));
     }
 }

@@ -4,7 +4,6 @@ use serde_json::{Map, Value};
 use warren_broker::authorization::Principal;
 use warren_broker::authorization::owned::Owned;
 use warren_catalog::{Capability, Command, ParameterKey, PolicyChange, Removal};
-use warren_http_client::model::NATIVE_POLICY;
 use warren_links::ParameterError;
 use warren_policy::{Matching, Policy, QueueType};
 use warren_service::globals;
@@ -55,8 +54,8 @@ impl Import {
     ) -> Result<(), EntryError> {
         let vhost = self.vhost(&row)?;
         self.correct_policy(&mut row, location);
-        if self.is_own_export && !self.adopt_own_policy(&mut row, location) {
-            return Ok(());
+        if self.is_own_export {
+            self.adopt_own_policy(&mut row, location);
         }
         let native = native::read(&row)?;
         self.respell(row.get_mut("pattern"), location);
@@ -81,6 +80,8 @@ impl Import {
             return Ok(());
         }
         let wanted = policies::Wanted::read_from(self.matching, &self.trial, (&vhost, &name), operator, &body)?;
+        // A policy that has lost its only key in an upgrade still keeps the next policy from applying.
+        let wanted = if self.is_own_export { wanted } else { wanted.unless_empty(&body)? };
         if let Ok(definition) = serde_json::from_value(body.any("definition")) {
             for (key, meaning) in notes::of_policy(&definition, &wanted.policy) {
                 self.note(location, format!("`{key}`: {meaning}"));
@@ -97,18 +98,15 @@ impl Import {
         Ok(())
     }
 
-    /// Prepares a policy that Warren has exported. Returns false if nothing remains of it.
-    fn adopt_own_policy(&mut self, row: &mut Map<String, Value>, location: Location) -> bool {
+    /// Prepares a policy that Warren has exported.
+    fn adopt_own_policy(&mut self, row: &mut Map<String, Value>, location: Location) {
         let matching = row.remove(native::EXPORTED_MATCHING).unwrap_or_else(|| Matching::Warren.name().into());
         row.entry(policies::MATCHING).or_insert(matching);
-        let has_native = row.contains_key(NATIVE_POLICY);
-        let Some(Value::Object(definition)) = row.get_mut("definition") else { return true };
-        if definition.get("expires").is_none_or(|millis| millis != 0) {
-            return true;
+        let Some(Value::Object(definition)) = row.get_mut("definition") else { return };
+        if definition.get("expires").is_some_and(|millis| millis == 0) {
+            definition.remove("expires");
+            self.warn(location, "`expires` is 0, which would delete unused queues immediately: the key is skipped");
         }
-        definition.remove("expires");
-        self.warn(location, "`expires` is 0, which would delete unused queues immediately: the key is skipped");
-        has_native || !definition.is_empty()
     }
 
     /// Reports a policy of RabbitMQ that follows Warren's rule for matching, if that makes a difference.

@@ -49,7 +49,7 @@ use crate::{dedup_keys, standby};
 use fetches::Fetches;
 use last::Last;
 use late::{Late, Publish, is_late};
-use retention::{Expiry, RETENTION_INTERVAL};
+use retention::{Expiry, MessagesEnd, RETENTION_INTERVAL};
 use searches::{Searcher, Searches, Target};
 use subscribers::Subscribers;
 
@@ -80,6 +80,7 @@ pub(crate) struct Stream {
     grown: bool,
     /// The bytes of the messages that were committed since that check, if the stream has a size limit.
     growth: u64,
+    messages_end: MessagesEnd,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
 }
@@ -115,6 +116,7 @@ impl Stream {
             retention_checked_at: None,
             grown: true,
             growth: 0,
+            messages_end: MessagesEnd::Inherited,
             kept_from: 0,
             common,
         }
@@ -351,6 +353,9 @@ impl Stream {
             }
             return;
         };
+        if !weights.is_empty() {
+            self.messages_end = MessagesEnd::Advanced;
+        }
         if let Some(entry) = entry.filter(|_| readers.has_reader_at_end() || self.fetches.is_active()) {
             self.pages.append(index, &entry, budget, settings);
         }

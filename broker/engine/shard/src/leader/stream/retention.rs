@@ -96,16 +96,44 @@ impl Expiry {
     }
 }
 
-/// The parts of the log from `from` on that begin with a committed message.
-fn spans(replica: &Replica, from: u64, wall: u64) -> impl Iterator<Item = Span> {
-    let end = replica.queue_state().next_offset();
-    let parts = replica.dated_parts(Offset(from), wall).take_while(move |(first, ..)| *first < end);
-    parts.map(|(first, bytes, time)| Span { first: first.0, bytes, time })
+/// Where the last committed message ends in the log. Only a message may displace messages, so the size limit ignores
+/// what follows: refusals, stored offsets, the starts of epochs, and uncommitted entries, which may still be lost.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum MessagesEnd {
+    /// This leader has committed no message, so it knows only in which part of the log the last one is.
+    Inherited,
+    /// Messages were committed in this turn.
+    Advanced,
+    /// At this value of `Replica::applied_bytes`.
+    At(u64),
+}
+
+impl MessagesEnd {
+    /// The bytes at the end of the log that do not count towards the size limit.
+    fn bytes_after(self, replica: &Replica) -> u64 {
+        let bytes_from = |offset| replica.parts(Offset(offset)).next().map_or(0, |(_, bytes, _)| bytes);
+        let uncommitted = bytes_from(0).saturating_sub(replica.log_bytes());
+        match self {
+            Self::Inherited => bytes_from(replica.queue_state().next_offset().0.saturating_sub(1)),
+            Self::Advanced => uncommitted,
+            Self::At(end) => uncommitted + replica.applied_bytes().saturating_sub(end),
+        }
+    }
 }
 
 impl Stream {
+    /// The parts of the log from `from` on that begin with a committed message.
+    fn spans<'a>(&self, replica: &'a Replica, from: u64, wall: u64) -> impl Iterator<Item = Span> + use<'a> {
+        let (end, uncounted) = (replica.queue_state().next_offset(), self.messages_end.bytes_after(replica));
+        let parts = replica.dated_parts(Offset(from), wall).take_while(move |(first, ..)| *first < end);
+        parts.map(move |(first, bytes, time)| Span { first: first.0, bytes: bytes.saturating_sub(uncounted), time })
+    }
+
     /// Removes the oldest parts of the log that are too old or exceed the size limit, as one range.
     pub(super) fn retain(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
+        if let MessagesEnd::Advanced = self.messages_end {
+            self.messages_end = MessagesEnd::At(log.replica.applied_bytes());
+        }
         let is_recently_checked =
             self.retention_checked_at.is_some_and(|at| cluster.now.micros_since(at) < RETENTION_INTERVAL);
         let has_max_age = self.retention.max_age.is_some();
@@ -130,7 +158,7 @@ impl Stream {
         let retention = Retention { max_bytes, ..self.retention };
         let excess = match self.rules.stream().retention == RetentionMode::Kafka {
             true => Some(self.excess_of_topic(retention, log.replica, cluster)),
-            false => retention.excess(cluster.wall, spans(log.replica, from, cluster.wall)),
+            false => retention.excess(cluster.wall, self.spans(log.replica, from, cluster.wall)),
         };
         let Some(Excess { keep_from: keep, too_large }) = excess else { return };
         let from = from.max(self.kept_from);
@@ -144,13 +172,8 @@ impl Stream {
     /// Applies Kafka's rules. Messages from the oldest open transaction on stay, so that it cannot commit in part.
     fn excess_of_topic(&mut self, retention: Retention, replica: &Replica, cluster: &Cluster) -> Excess {
         let bounds = bounds(replica.queue_state());
-        let by_size = retention.max_bytes.map_or(0, |limit| {
-            // Uncommitted entries may still be lost, so they must not displace committed ones.
-            let all = spans(replica, 0, cluster.wall).next();
-            let uncommitted = all.map_or(0, |all| all.bytes.saturating_sub(replica.log_bytes()));
-            let committed = |span: Span| Span { bytes: span.bytes.saturating_sub(uncommitted), ..span };
-            keep_at_least(limit, spans(replica, bounds.first.0, cluster.wall).map(committed), bounds.end.0)
-        });
+        let spans = self.spans(replica, bounds.first.0, cluster.wall);
+        let by_size = retention.max_bytes.map_or(0, |limit| keep_at_least(limit, spans, bounds.end.0));
         let by_age = retention.max_age.map_or(0, |max_age| {
             let (expiry, oldest) = (self.expiry.get_or_insert_default(), cluster.wall.saturating_sub(max_age));
             let expired = expiry.advance(cluster.now, max_age, oldest, bounds);
