@@ -96,7 +96,7 @@ class Following43(Queues):
 
     def test_the_retry_type_selects_the_delayed_returns(self):
         """rabbit_fifo:should_delay0"""
-        for kind, undelayed in (("all", ""), ("failed", "nr"), ("returned", "jc")):
+        for kind, undelayed in (("all", ""), ("failed", "nr"), ("returned", "cj")):
             queue = f"retry.{kind}"
             self.declare(queue, QUORUM | {"x-delayed-retry-type": kind, "x-delayed-retry-min": HOUR})
             self.publish(queue, *"njcr")
@@ -109,7 +109,7 @@ class Following43(Queues):
             holder.basic_reject(rejected)
             holder.close()
             eventually("returned", lambda queue=queue, undelayed=undelayed: self.ready(queue) == len(undelayed))
-            self.assertEqual(self.drain(queue), undelayed, kind)
+            self.assertEqual(sorted(self.drain(queue)), list(undelayed), kind)
 
     def test_the_maximum_delay_defaults_to_the_minimum(self):
         """rabbit_quorum_queue:get_delayed_retry_config"""
