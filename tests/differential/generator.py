@@ -101,7 +101,7 @@ class Generator:
                 features -= {feature} if others & forced and feature not in forced else others
         if "quorum" in features and features & {"reject-publish", "at-least-once"}:
             # Avoids "a quorum queue overshoots its limit": the guard must know the queue's bytes, and the size of each burst.
-            features -= {"sizes", "tx"}
+            features -= {"sizes", "tx", "amqp10"} if "max-bytes" in features else {"sizes", "tx"}
         return features
 
     def uses(self, *features: str) -> bool:

@@ -6,7 +6,7 @@ The guards also hold for shrunk and hand-written programs. `generator.py` explai
 import math
 
 from tests.differential.program import LONG_TTL, OTHER_PROTOCOLS, Step, connection_of
-from tests.differential.state import RESUME_SHARE, Delivery, Queue, State, belongs_to
+from tests.differential.state import RESUME_SHARE, Consumer, Delivery, Queue, State, belongs_to
 
 
 def admit(step: Step, state: State) -> Step | None:
@@ -36,6 +36,9 @@ def admit(step: Step, state: State) -> Step | None:
             is_allowed = step.client not in state.clients
         case "policy":
             is_allowed = may_change_policy(step, state)
+        case "queue.delete" if step.arguments.get("if_empty") or step.arguments.get("if_unused"):
+            # A quorum queue refuses these conditions by closing the connection.
+            is_allowed = may_close(connection_of(step.client), state)
         case "queue.declare":
             # Race: a message of a deleted queue that is settled after the name was declared again.
             name = step.arguments["queue"]
@@ -121,10 +124,24 @@ def may_consume(step: Step, state: State) -> bool:
     elif (not is_accessible(step, state) or step.arguments.get("exclusive")) and not may_close(step.client, state):
         return False
     queue = state.queues.get(step.arguments["queue"])
-    if queue is None or queue.kind == "stream" or "single-active-consumer" in queue.keys:
+    if queue is None or queue.kind == "stream":
         return True
-    # Race: the turns of consumers with equal priorities.
-    return all(consumer.priority != step.arguments["priority"] for consumer in state.consumers_of(queue.name))
+    equals = [consumer for consumer in state.consumers_of(queue.name) if consumer.priority == step.arguments["priority"]]
+    if "single-active-consumer" not in queue.keys:
+        # Race: the turns of consumers with equal priorities.
+        return not equals
+    # Avoids "RabbitMQ prefers the consumer with the most credit".
+    return queue.kind == "classic" or all(
+        other.prefetch == step.arguments["prefetch"] and "amqp10" not in (other.client, step.client) for other in equals)
+
+
+def is_about_to_take_over(consumer: Consumer, state: State) -> bool:
+    """Avoids "the active consumer resumes immediately if the one that was to replace it leaves"."""
+    queue = state.queues.get(consumer.queue)
+    if queue is None or queue.kind != "quorum" or "single-active-consumer" not in queue.keys:
+        return False
+    holders = {delivery.source for delivery in state.held}
+    return any(other.priority < consumer.priority and f"consumer {other.tag}" in holders for other in state.consumers_of(queue.name))
 
 
 def may_get(step: Step, state: State) -> bool:
@@ -140,6 +157,8 @@ def admit_cancel(step: Step, state: State) -> Step | None:
     if not consumers:
         return None
     consumer = consumers[step.arguments["pick"] % len(consumers)]
+    if is_about_to_take_over(consumer, state):
+        return None
     return Step("cancel", consumer.client, {"tag": consumer.tag})
 
 
@@ -155,6 +174,10 @@ def admit_settle(step: Step, state: State) -> Step | None:
         return None
     on_channel = [other for other in state.held if other.client == client]
     is_multiple = step.arguments["multiple"] and client not in OTHER_PROTOCOLS and has_one_source_per_queue(on_channel, state)
+    # Avoids "messages that are rejected together are dead-lettered in the order of their deliveries".
+    queues = filter(None, (state.queues.get(other.queue) for other in on_channel))
+    if step.arguments["outcome"] == "reject" and any("max-priority" in queue.keys for queue in queues):
+        is_multiple = False
     settlement = Step("settle", client, {
         "delivery": [delivery.source, delivery.number],
         "outcome": "ack" if client == "mqtt" else step.arguments["outcome"],
@@ -195,6 +218,9 @@ def may_requeue(deliveries: list[Delivery], state: State) -> bool:
         # Avoids "without a delivery limit, a quorum queue moves a message to the back after 20 returns": RabbitMQ does so at once.
         if queue.kind == "quorum" and queue.ready and -1 in state.values(queue, "delivery-limit"):
             return False
+        # Avoids "a consumer that has room meanwhile gets later messages first": the messages above the delivery limit make room.
+        if queue.ready and len(own) > 1 and state.values(queue, "delivery-limit"):
+            return False
         is_above_limit = state.overflow(queue) == "drop-head" and queue.ready + len(own) > state.capacity(queue)
         # Avoids "a requeued message reaches a waiting consumer before the length limit applies".
         if queue.kind == "classic" and is_above_limit and state.consumers_of(queue.name):
@@ -209,6 +235,8 @@ def may_close(closing: str, state: State) -> bool:
     """Whether the end of a channel or connection has a defined outcome."""
     held = [delivery for delivery in state.held if belongs_to(delivery.client, closing)]
     consumers = [consumer for consumer in state.consumers.values() if belongs_to(consumer.client, closing)]
+    if any(is_about_to_take_over(consumer, state) for consumer in consumers):
+        return False
     # Race: a returned message or its dead letter can reach another consumer that is about to end.
     for consumer in consumers:
         related = [other for other in consumers if family(other.queue) == family(consumer.queue)]

@@ -18,7 +18,9 @@ from tests.differential.program import Program
 from tests.differential.session import Broker
 from tests.support.cluster import LONG_LEASE, Cluster
 
-WARREN_SETTINGS = [LONG_LEASE, "node.threads=1", 'policy.matching="rabbitmq"', 'stomp.listen="127.0.0.1:0"', 'mqtt.listen="127.0.0.1:0"']
+# On a busy machine, a node would count as slow and hand over its queues, which marks their messages as redelivered.
+WARREN_SETTINGS = [LONG_LEASE, "cluster.latency-tolerance=10s", "node.threads=1", 'policy.matching="rabbitmq"',
+                   'stomp.listen="127.0.0.1:0"', 'mqtt.listen="127.0.0.1:0"']
 # The run fails if RabbitMQ disagrees with itself in a larger share of the programs, because those prove nothing.
 MAX_UNDEFINED_SHARE = 0.02
 

@@ -20,6 +20,8 @@ UNSUPPORTED_KEYS = {
 }
 # The share of its limits at which a quorum queue of RabbitMQ accepts publishes again.
 RESUME_SHARE = 0.8
+# An upper bound for the bytes that the bare message of AMQP 1.0 adds to its body. Both brokers count them towards a limit.
+AMQP10_OVERHEAD = 64
 
 
 @dataclasses.dataclass
@@ -173,7 +175,8 @@ class State:
             case "cancel":
                 del self.consumers[arguments["tag"]]
             case "publish":
-                self.largest_body = max(self.largest_body, arguments.get("size", BODY_SIZE))
+                overhead = AMQP10_OVERHEAD if step.client == "amqp10" else 0
+                self.largest_body = max(self.largest_body, arguments.get("size", BODY_SIZE) + overhead)
                 if step.client in self.transactions:
                     self.transactions[step.client] = True
             case "tx.select":
