@@ -88,8 +88,8 @@ DELIVERY = Suite("delivery", "Each committed row has one effect while processes 
     Unittest("outbox.test_relay")], after=WITH_PROGRAMS)
 KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
                         [Unittest("kafka.migration")])
-ARCHIVE = Suite("archive", "Archiving to moto's S3 server: offloaded backlogs, restores to a time, and faults of the bucket", "python",
-                [Unittest("archive.test_*")])
+ARCHIVE = Suite("archive", "Archiving to moto's S3 server: offloaded backlogs, restores to a time, and faults of the bucket",
+                "python drills", [Unittest("archive.test_*")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
              'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
 
@@ -111,14 +111,16 @@ TEST = [
         Unittest("queues.test_backlogs queues.test_moves queues.test_policy_matching queues.test_semantics"),
         python("queues/scheduled.py"),
         Unittest("security.test_http security.test_cluster_secret"),
+        Unittest("resources.panics.Supervision"),
         python("resources/kept.py"),
         python("resources/full_disk.py"),
         python("resources/spilling.py")], TWO_THREADS),
     Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python drills", [
         Unittest("queues.test_groups queues.test_selectors"),
-        Unittest("replication.outdated_node"),
+        Unittest("replication.outdated_node replication.starvation"),
         Unittest("replication.stale_evidence replication.stop_hook"),
-        Unittest("replication.partial_failures"),
+        Unittest("replication.partial_failures replication.remedies.Returns"),
+        Unittest("replication.diagnoses.Checks"),
         python("replication/forming.py"),
         python("migration/rabbitmq_server.py"),
         python("upgrade/released.py"),
@@ -211,6 +213,9 @@ SOAK = [
                         in_slice={"SEEDS": "2000"}),
     cargo("soak-busy", "Membership keeps its leader beside eight busy threads",
           f"{CARGO_TEST} --test cluster -- --ignored a_busy_machine"),
+    Suite("soak-starvation", 'Three nodes serve, and seven start, beside 50 busy threads (MINUTES=30, OPTIONS="--threads 20")', "python",
+          [python('replication/busy_machine.py --minutes "${MINUTES:-30}"')], lane="last", in_slice={"MINUTES": "2"}),
+    Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
           [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
@@ -266,8 +271,8 @@ SLICES = [
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
     ("upgrade", "soak-shared-log", "soak-chaos"),
     ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
-    ("soak-joining", "soak-installers", "deny", "outbox-examples"),
-    ("kafka-drill", "mqtt-drill", "docs", "migration"),
+    ("soak-joining", "soak-installers", "deny", "outbox-examples", "soak-starvation"),
+    ("kafka-drill", "mqtt-drill", "docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-capacity", "archive-chaos"),
 ]
@@ -323,7 +328,10 @@ BENCHMARKS = [
     cargo("bench-mqtt-matching", "MQTT topic matching at 1,000, 100,000 and a million subscriptions",
           f"{OPTIMIZED_TEST} --package warren-mqtt --lib -- topic::scale --ignored --nocapture"),
     Suite("versus", "Speed and failover beside RabbitMQ 3.10 (installs it), and 4.2 if installed (RABBITMQ=4.2 installs it)", "python java",
-          ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill", "tests/versus/partial.sh"]),
+          ['tests/versus/table.sh ${BESIDE:+--beside "$BESIDE"} "$@"', "tests/versus/failover.sh kill", "tests/versus/partial.sh",
+           "tests/versus/starvation.sh"]),
+    Suite("versus-starvation", 'Progress while all nodes pause, beside RabbitMQ (installs it; OPTIONS="--pauses 1.6 --seed 2")', "python",
+          ['tests/versus/starvation.sh "$@"']),
     Suite("drills-versus", "Failovers beside RabbitMQ (installs it; OPTIONS=kill or freeze)", "python", ['tests/versus/failover.sh "$@"']),
     Suite("versus-shovel", "The shovels of Warren and RabbitMQ against a plain client (installs RabbitMQ)", "python",
           ['tests/versus/shovel.sh "$@"']),
