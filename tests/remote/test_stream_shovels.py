@@ -1,5 +1,6 @@
 """Shovels whose source is a stream keep their position."""
 
+import time
 import unittest
 
 from tests.remote.sites import Relay
@@ -11,6 +12,15 @@ STREAM = {"x-queue-type": "stream"}
 COPY = {"src-queue": "events", "dest-queue": "copy"}
 FROM_AMQP10 = {"src-queue": None, "src-protocol": "amqp10", "src-address": "/queues/events"}
 FIRST = {"src-consumer-args": {"x-stream-offset": "first"}}
+CONNECTION_CLOSE = b"\x00\x0a\x00\x32"
+
+
+class SlowToClose(Relay):
+    """Delays the end of a link."""
+
+    def observe(self, data: bytes) -> None:
+        if CONNECTION_CLOSE in data:
+            time.sleep(1)
 
 
 def declare(vhost: Vhost) -> Vhost:
@@ -99,6 +109,33 @@ class OneNode(unittest.TestCase):
         relay.heal()
         self.expect("0", "1", "2")
 
+    def test_a_shorter_stream_is_copied_from_its_beginning_but_a_silent_one_is_not(self):
+        silent, to_silent = self.amqp10_source("old")
+        self.publish("copied", vhost=silent)
+        self.expect("copied")
+        replaced = declare(Vhost(self.node, "replaced"))
+        to_replaced = Relay(self.node)
+        self.addCleanup(to_replaced.close)
+        self.publish("0", "1", vhost=replaced)
+        start(replaced, FIRST | {"src-uri": replaced.uri(to_replaced.port)})
+        self.assertEqual(replaced.bodies("copy", 2), ["0", "1"])
+
+        pause = f"/api/queues/{silent.path}/events/pause"
+        to_silent.cut()
+        eventually("disconnected", lambda: not silent.get("consumers"))
+        self.node.put(pause, None)
+        to_silent.heal()
+        eventually("reconnected", lambda: silent.get("consumers"))
+        # The second shovel starts later, so its verdict shows that the first has had the time for one.
+        to_replaced.cut()
+        replaced.delete("queues", "events")
+        self.publish("new", vhost=declare(replaced))
+        to_replaced.heal()
+        self.assertEqual(replaced.bodies("copy", 1), ["new"])
+        self.node.put(pause, None, "DELETE")
+        self.publish("resumed", vhost=silent)
+        self.expect("resumed")
+
     def test_amqp10_still_drains_a_remote_queue(self):
         source = declare(Vhost(self.node, self.vhost.name + "-source"))
         source.publish("", "copy", ["queued"])
@@ -152,6 +189,21 @@ class OneNode(unittest.TestCase):
 
 
 class ThreeNodes(unittest.TestCase):
+    def test_a_clean_stop_of_the_leader_repeats_nothing(self):
+        cluster = self.enterContext(Cluster())
+        declare(Vhost(cluster.nodes[0], "/")).publish("", "events", ["before"])
+        for queue in "events", "copy":
+            eventually("in sync", in_sync(cluster.nodes[0], queue, 3))
+        leader = cluster.leader_of("events")
+        vhost = Vhost(cluster.others(leader)[0], "/")
+        relay = SlowToClose(vhost.node)
+        self.addCleanup(relay.close)
+        start(vhost, FIRST | {"dest-uri": vhost.uri(relay.port)})
+        self.assertEqual(vhost.bodies("copy", 1), ["before"])
+        leader.stop()
+        vhost.publish("", "events", ["after"])
+        self.assertEqual(vhost.bodies("copy", 1), ["after"])
+
     def test_the_position_survives_a_failover_and_a_restart(self):
         cluster = self.enterContext(Cluster())
         declare(Vhost(cluster.nodes[0], "/")).publish("", "events", ["old"])

@@ -12,6 +12,9 @@ pub(super) const NOT_FOUND: u16 = 404;
 pub(super) const INEQUIVALENT: u16 = 406;
 pub(super) const COMMAND_INVALID: u16 = 503;
 
+/// Parts of the texts with which Warren and RabbitMQ report [`NOT_FOUND`] for a queue that exists but is unavailable.
+const UNAVAILABLE: [&str; 4] = ["down or inaccessible", "due to timeout", "failed to restart", "stopped by supervisor"];
+
 /// Sends a request. If the broker closes the channel with the code `refusal`, it opens the channel again and returns `None`.
 pub(super) async fn try_call(
     client: &mut Client,
@@ -19,12 +22,18 @@ pub(super) async fn try_call(
     refusal: u16,
 ) -> Result<Option<Method>, ClientError> {
     match client.call(CHANNEL, request).await {
+        Err(error @ ClientError::Closed { code: NOT_FOUND, .. }) if is_unavailable(&error) => Err(error),
         Err(ClientError::Closed { code, .. }) if code == refusal => {
             client.out.arguments(CHANNEL, &channel::CloseOk);
             client.call(CHANNEL, &channel::Open::default()).await.map(|_| None)
         }
         answer => answer.map(Some),
     }
+}
+
+fn is_unavailable(error: &ClientError) -> bool {
+    let text = error.to_string();
+    UNAVAILABLE.iter().any(|part| text.contains(part))
 }
 
 /// Whether an exchange exists.

@@ -159,6 +159,12 @@ pub enum LinkError {
     /// The stream has messages but delivers none, so its end is unknown.
     #[error("source: cannot determine the stream's last offset")]
     NoEnd,
+    /// The stream is long enough for a shovel's position, but has not delivered the message before it.
+    #[error("source: the stream has not delivered the last message that was copied")]
+    Unverified,
+    /// A shovel's stored position cannot be decoded.
+    #[error("cannot read the stored position ({0}): delete the shovel, and define it again with x-stream-offset")]
+    UnreadablePosition(String),
     /// The catalog did not accept a shovel's position in its stream, for this reason.
     #[error("cannot store the position in the stream: {0}")]
     Position(String),

@@ -23,9 +23,8 @@ use super::source::Consumer;
 const TAIL_TIMEOUT: Duration = Duration::from_secs(10);
 const TAIL_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An offset counts as beyond the end of its stream if nothing is delivered for this time. A broker that is frozen misses
-/// its heartbeats before that.
-const BEYOND_END_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a shovel waits for the last message that it has copied, before it also looks for the stream's end.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest wait for one read.
 const POLL: Duration = Duration::from_millis(50);
 /// The prefetch of a consumer that looks for a first message, and of one that reads the last chunk. A longer chunk makes
@@ -46,7 +45,7 @@ pub(super) async fn find_start(
     let from = known.map(|it| offset(it.next.saturating_sub(1))).or_else(|| configured.clone()).unwrap_or(default);
     let Some(mut reader) = open_reader(plan, connector, uri, from.clone(), PREFETCH).await? else { return Ok(None) };
     let start = match (known, from.as_i64().and_then(|next| u64::try_from(next).ok())) {
-        (Some(known), _) if has_position(&mut *reader, known).await? => Some(known),
+        (Some(known), _) if has_position(plan, (connector, uri), &mut *reader, known).await? => Some(known),
         (Some(Position { next, .. }), _) => {
             warn!(link = %plan.key, offset = next, "the stream lacks the last message that was copied; starting at its beginning");
             Some(Position::default())
@@ -113,18 +112,52 @@ fn rejects_offsets_in_queues(server: &FieldTable) -> bool {
 /// Whether the stream is the one in which a position was reached. If it was deleted and declared again, or restored from
 /// an older copy, the offsets before the position belong to messages that were never copied. `reader` starts at the message
 /// before the position.
-async fn has_position(reader: &mut dyn Source, position: Position) -> Result<bool, LinkError> {
-    let by = Instant::now() + BEYOND_END_TIMEOUT;
-    // A stream with this many messages has one at the offset, so its silence means that it is paused.
-    let is_long_enough = reader.ready() >= Some(position.next);
-    while position.checksum.is_some() && (is_long_enough || Instant::now() < by) {
-        let mut reached = read(reader).await?.into_iter().filter_map(|delivery| delivery.position());
-        if let Some(found) = reached.find(|found| found.next >= position.next) {
-            // A later message is the first one that retention or compaction has left.
-            return Ok(found == position || found.next > position.next);
+///
+/// Silence proves nothing, because the stream may be paused or have no leader. It must also show that it ends earlier.
+async fn has_position(
+    plan: &LinkPlan,
+    (connector, uri): (&Connector, &Uri),
+    reader: &mut dyn Source,
+    position: Position,
+) -> Result<bool, LinkError> {
+    if position.checksum.is_none() {
+        return Ok(true);
+    }
+    let started = Instant::now();
+    while started.elapsed() < VERIFY_TIMEOUT || reader.ready() >= Some(position.next) {
+        if let Some(is_same) = compare(reader, position).await? {
+            return Ok(is_same);
         }
     }
-    Ok(position.checksum.is_none())
+    let mut tail =
+        open_reader(plan, connector, uri, "last".into(), TAIL_PREFETCH).await?.ok_or(LinkError::Unverified)?;
+    // In AMQP 1.0, an empty stream cannot be told from a silent one.
+    let is_empty = plan.source.address.is_none() && tail.ready() == Some(0);
+    let mut answered = is_empty.then(Instant::now);
+    let mut end = 0;
+    let verdict = loop {
+        if let Some(last) = read(&mut *tail).await?.last().and_then(Delivery::position) {
+            end = last.next;
+            answered.get_or_insert_with(Instant::now);
+        }
+        if let Some(is_same) = compare(reader, position).await? {
+            break Ok(is_same);
+        }
+        if answered.is_some_and(|since| since.elapsed() >= TAIL_TIMEOUT) {
+            break if end < position.next { Ok(false) } else { Err(LinkError::Unverified) };
+        }
+    };
+    // The verdict is valid however the connection ends.
+    let _ = tail.close().await;
+    verdict
+}
+
+/// Reads once, and returns whether the message before the position is the expected one, if it has arrived.
+async fn compare(reader: &mut dyn Source, position: Position) -> Result<Option<bool>, LinkError> {
+    let mut reached = read(reader).await?.into_iter().filter_map(|delivery| delivery.position());
+    let found = reached.find(|found| found.next >= position.next);
+    // A later message is the first one that retention or compaction has left.
+    Ok(found.map(|found| found == position || found.next > position.next))
 }
 
 /// Turns a start that is relative to the present into a position. That is the first message of `reader`, or else the end
