@@ -35,8 +35,8 @@ class Client:
             self.connect(vhost).close()
         except pika.exceptions.ProbableAuthenticationError:
             return "login refused"
-        except pika.exceptions.ProbableAccessDeniedError:
-            return "vhost refused"
+        except pika.exceptions.ProbableAccessDeniedError as error:
+            return "unavailable" if "INTERNAL_ERROR" in str(error) else "vhost refused"
         except CONNECTION_ERRORS as error:
             return repr(error)
         return "ok"

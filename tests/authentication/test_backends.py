@@ -191,9 +191,9 @@ class Rechecked(unittest.TestCase):
     def test_an_outage_refuses_directory_users_only(self):
         failures = metric(self.first, "failures", "ldap")
         with client(self.first, "alice").connect() as connection, self.directory.frozen():
-            with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "backend is unavailable"):
+            with self.assertRaisesRegex(pika.exceptions.ConnectionClosedByBroker, "541.*backend is unavailable"):
                 connection.channel().queue_declare("during")
-            self.assertEqual(client(self.first, "alice").opens(), "login refused")
+            self.assertEqual(client(self.first, "alice").opens(), "unavailable")
             self.assertEqual(client(self.first, "alice").request("GET", "whoami")[0], 503)
             self.assertEqual(self.guest.opens("/"), "ok")
         self.assertGreater(metric(self.first, "failures", "ldap"), failures)
@@ -277,7 +277,7 @@ class Cached(unittest.TestCase):
 
     def test_invalid_responses_refuse_and_are_not_cached(self):
         for self.service.fixed in [(500, "allow"), (302, "allow"), (200, "allowed"), (200, "allow " + "x" * 5000)]:
-            self.assertEqual(client(self.node, "web-3").opens(), "login refused", self.service.fixed[0])
+            self.assertEqual(client(self.node, "web-3").opens(), "unavailable", self.service.fixed[0])
         self.service.fixed = None
         self.assertEqual(client(self.node, "web-3").opens(), "ok")
 
@@ -324,7 +324,7 @@ class Cached(unittest.TestCase):
                     "auth.backends=['internal', 'ldap', 'http']", *urls(self.service),
                     f"auth-ldap.authorities={untrusted}", f"auth-http.authorities={untrusted}",
                     f"auth-http.certificate={self.identity[0]}", f"auth-http.key={self.identity[1]}")
-        for verify, expected in (("true", "login refused"), ("false", "ok")):
+        for verify, expected in (("true", "unavailable"), ("false", "ok")):
             options = (f"auth-ldap.verify={verify}", f"auth-http.verify={verify}")
             with Cluster(*settings, *options, nodes=1) as cluster:
                 for user in ("alice", "web"):

@@ -1,4 +1,4 @@
-"""Revocations, outages and refusals in the protocols other than AMQP 0-9-1, on one node with an HTTP backend."""
+"""Revocations, outages and refusals in all protocols, on one node with an HTTP backend."""
 
 import contextlib
 import json
@@ -17,6 +17,8 @@ from tests.kafka.differential.program import errors
 from tests.kafka.test_tools import authenticate, call
 from tests.mqtt import packets
 from tests.mqtt.brokers import Scope
+from tests.mqtt.client import Disconnected
+from tests.stomp import wire as stomp
 from tests.stream import wire as stream
 from tests.support.cluster import Cluster, basic_login, eventually, free_port
 from tests.support.tokens import encode
@@ -48,7 +50,7 @@ class Protocols(unittest.TestCase):
         openssl("rsa", "-in", cls.key, "-pubout", "-out", public)
         cls.backend = cls.enterClassContext(Backend())
         cls.cluster = cls.enterClassContext(Cluster(
-            *(f'{protocol}.listen="127.0.0.1:0"' for protocol in ("kafka", "mqtt", "stream")),
+            *(f'{protocol}.listen="127.0.0.1:0"' for protocol in ("kafka", "mqtt", "stomp", "stream")),
             "auth.backends=['internal', 'oauth', 'http']", "auth.cache-ttl='0s'", "auth.recheck-interval='1s'", "auth-http.timeout='1m'",
             *(f"auth-http.{name}-url='{cls.backend.url}/{name}'" for name in ("user", "vhost", "resource", "topic")),
             f"oauth.jwks-url='http://127.0.0.1:{free_port()}/keys'", f"oauth.signing-keys={{ local = '{public}' }}",
@@ -71,6 +73,17 @@ class Protocols(unittest.TestCase):
 
     def kafka_client(self) -> kafka.Client:
         return self.enterContext(kafka.Client(f"127.0.0.1:{self.node.listener('kafka')}"))
+
+    def stomp_client(self) -> stomp.Client:
+        return self.enterContext(contextlib.closing(stomp.Client(stomp.Stream(self.node.listener("stomp")))))
+
+    def amqp_client(self, user: str, secret: str) -> pika.BlockingConnection:
+        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.node.port, "/", pika.PlainCredentials(user, secret)))
+
+    def assert_amqp_and_stomp_can_retry(self, user: str, secret: str) -> None:
+        # pika names the step: the connection was closed after the login, at `connection.open`.
+        self.assertRaisesRegex(pika.exceptions.ProbableAccessDeniedError, "541", self.amqp_client, user, secret)
+        self.assertEqual(self.stomp_client().login(login=user, passcode=secret).headers["message"], "internal_error")
 
     def revoke(self) -> None:
         """Denies everything, and lets the earlier answers expire while the clients are idle."""
@@ -116,6 +129,7 @@ class Protocols(unittest.TestCase):
         for user, secret, broken in ("app", self.token("remote"), ()), ("web", password("web"), ("/user",)):
             self.backend.broken = broken
             with self.subTest(user):
+                self.assert_amqp_and_stomp_can_retry(user, secret)
                 self.assertRaises(ConnectionError, authenticate, self.kafka_client(), secret, user)
                 self.assertEqual(self.mqtt.login(self.mqtt.open(), login=(user, secret)).reason, 0x88)
                 client = self.stream_client(log_in=False)
@@ -128,8 +142,31 @@ class Protocols(unittest.TestCase):
 
     def test_an_outage_is_not_reported_as_a_forbidden_virtual_host(self):
         self.backend.broken = ("/vhost",)
+        self.assert_amqp_and_stomp_can_retry("web", password("web"))
         self.assertRaises(ConnectionError, authenticate, self.kafka_client(), password("web"), "web")
         self.assertEqual(self.mqtt.login(self.mqtt.open(), login=("web", password("web"))).reason, 0x88)
+
+    def test_an_outage_is_not_reported_as_a_missing_permission(self):
+        self.backend.broken, login = ("/resource",), ("web", password("web"))
+        for api, version, fields in ("Metadata", 9, {"topics": None}), ("FindCoordinator", 2, {"key": "group"}):
+            with self.subTest(api):
+                authenticate(client := self.kafka_client(), password("web"), "web")
+                self.assertRaises(ConnectionError, call, client, api, version, **fields)
+        with self.subTest("stream"):
+            self.assertRaises(stream.Closed, self.stream_client().number, "query_offset", "reader", self.name)
+        with self.subTest("MQTT"):
+            self.assertRaises(Disconnected, self.mqtt.connect(login=login).try_publish, "topic")
+        with self.subTest("AMQP 0-9-1"), self.amqp_client(*login) as connection:
+            self.assertRaisesRegex(pika.exceptions.ConnectionClosedByBroker, "541", connection.channel().queue_declare, "new")
+        message = amqp10.message(b"x", properties={"to": f"/queues/{self.name}"})
+        for operation in lambda it: it.receiver(f"/queues/{self.name}"), lambda it: it.sender(None).publish(message):
+            with self.subTest("AMQP 1.0"), contextlib.closing(amqp10.Client(self.node.port, *login)) as client:
+                self.assertRaisesRegex(amqp10.Closed, "close.*amqp:connection:forced", operation, client)
+        with self.subTest("STOMP"):
+            (client := self.stomp_client()).login(login="web", passcode=password("web"))
+            self.assertEqual(client.call("SEND", destination="/queue/new").headers["message"], "internal_error")
+        with self.subTest("HTTP"):
+            self.assertEqual(send("DELETE", f"{self.node.http}/api/queues/%2F/{self.name}", {"Authorization": basic_login(*login)})[0], 503)
 
     def test_a_kafka_reauthentication_without_the_signing_key_only_closes_the_connection(self):
         client = self.kafka_client()

@@ -42,6 +42,8 @@ struct State {
     last: Option<Answer>,
     /// Whether a task of [`Decisions::poll`] is running.
     is_polling: bool,
+    /// Whether the backend has been unavailable for any question so far.
+    has_seen_outage: bool,
 }
 
 impl Decisions {
@@ -75,6 +77,18 @@ impl Decisions {
         self.state.lock().answers.values().find_map(|answer| answer.err())
     }
 
+    /// Whether a current answer is missing because the backend was unavailable. A refusal is then not final.
+    #[must_use]
+    pub fn is_unavailable(&self) -> bool {
+        self.state.lock().answers.values().any(|answer| matches!(answer, Err(BackendError::Unavailable(_))))
+    }
+
+    /// Whether [`Self::is_unavailable`] has been true at any time since the login.
+    #[must_use]
+    pub fn has_seen_outage(&self) -> bool {
+        self.state.lock().has_seen_outage
+    }
+
     /// Whether the backend may deny routing keys.
     #[must_use]
     pub fn checks_topics(&self) -> bool {
@@ -102,8 +116,11 @@ impl Decisions {
                 answers.extend(chunk.iter().map(|question| (question.clone(), Err(error))));
                 continue;
             }
-            let mut requests: JoinSet<_> =
-                chunk.iter().map(|question| Arc::clone(&self).answer(question.clone())).collect();
+            let mut requests: JoinSet<_> = chunk
+                .iter()
+                .map(|question| Arc::clone(&self).answer(question.clone()))
+                .map(warren_tasks::inherited)
+                .collect();
             // A task is only cancelled when the node stops.
             while let Some(Ok((question, answer))) = requests.join_next().await {
                 failure = failure.or(answer.err().filter(|error| matches!(error, BackendError::Unavailable(_))));
@@ -111,6 +128,7 @@ impl Decisions {
             }
         }
         let mut state = self.state.lock();
+        state.has_seen_outage |= failure.is_some();
         let delay = if failure.is_some() { RETRY_DELAY } else { Duration::MAX };
         let expiry = Instant::now() + self.backends.recheck_interval.min(delay);
         state.expiry = Some(state.expiry.map_or(expiry, |earlier| earlier.min(expiry)));
@@ -162,10 +180,10 @@ impl Decisions {
         if !questions.is_empty() {
             state.is_polling = true;
             let this = Arc::clone(self);
-            tokio::spawn(async move {
+            tokio::spawn(warren_tasks::inherited(async move {
                 Arc::clone(&this).ask(questions).await;
                 this.state.lock().is_polling = false;
-            });
+            }));
         }
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use warren_broker::auth::refused;
-use warren_broker::auth::{self, BackendError, Credentials, LoginError};
+use warren_broker::auth::{self, Credentials, LoginError};
 use warren_broker::authorization::Principal;
 use warren_broker::operations::{Access, OperationError, Visitor};
 use warren_catalog::Refusal;
@@ -230,8 +230,8 @@ impl Handshake {
         let node = broker.process().node;
         {
             let catalog = broker.catalog();
-            access.check_vhost(&catalog).map_err(|error| match access.decisions().and_then(|it| it.failure()) {
-                Some(BackendError::Unavailable(_)) => OpenError::BackendUnavailable(error),
+            access.check_vhost(&catalog).map_err(|error| match error {
+                OperationError::BackendUnavailable(_) => OpenError::BackendUnavailable(error),
                 _ => OpenError::AccessRefused(error),
             })?;
             let rejection = access.rejection(&catalog, &settings.cluster_name, node);

@@ -12,7 +12,9 @@ use warren_broker::operations::{Access, OperationError, Published};
 use warren_fields::{FieldTable, ShortStr, Value};
 use warren_message::Message;
 
-use crate::channel::{Batch, Channel, Confirm, Consume, Delete, Delivery, Disposition, Fetched, Publish, Reply, Sink};
+use crate::channel::{
+    Batch, Channel, Confirm, Consume, Delete, Delivery, Disposition, Fetched, Publish, Rejection, Reply, Sink,
+};
 use crate::clients::Clients;
 use crate::context::{Answer, Context};
 use crate::error::ChannelError;
@@ -57,6 +59,8 @@ struct Results {
     is_browsing: bool,
     is_returned: bool,
     is_rejected: bool,
+    /// Whether a queue has rejected a publish because of its limit.
+    is_full: bool,
 }
 
 impl Sink for Results {
@@ -66,8 +70,12 @@ impl Sink for Results {
         }
     }
 
-    fn confirm(&mut self, confirm: Confirm) {
-        self.is_rejected |= matches!(confirm, Confirm::Nack { .. });
+    /// Nacks go to [`Self::reject`].
+    fn confirm(&mut self, _: Confirm) {}
+
+    fn reject(&mut self, _: u64, cause: Rejection<'_>) {
+        self.is_rejected = true;
+        self.is_full |= cause.is_full;
     }
 
     fn return_unroutable(&mut self, _: Message) {
@@ -120,7 +128,7 @@ impl RequestChannel {
     /// Publishes a message and waits for its confirm.
     ///
     /// # Errors
-    /// An alarm or a quota is in effect, a queue timed out, or see [`Channel::publish`].
+    /// An alarm or a quota is in effect, a queue is unavailable, or see [`Channel::publish`].
     pub async fn publish(&mut self, publish: Publish) -> Result<Published, PublishError> {
         self.publish_all(&[publish]).await
     }
@@ -147,7 +155,8 @@ impl RequestChannel {
         let mut batch = Batch::new(publishes);
         let results = self.run(|channel, context, results| channel.publish_batch(context, results, &mut batch)).await?;
         Ok(match results {
-            Results { is_rejected: true, .. } => Published::Rejected,
+            Results { is_full: true, .. } => Published::Rejected,
+            Results { is_rejected: true, .. } => return Err(ChannelError::QueueTimeout.into()),
             Results { is_returned: true, .. } => Published::Returned,
             _ => Published::Confirmed,
         })

@@ -115,6 +115,8 @@ impl From<OperationError> for Fault {
         match error {
             OperationError::Refused(refusal) => refusal.into(),
             OperationError::AccessRefused(text) => Self::access_refused(text),
+            // Clients recover a closed connection, but not a closed channel.
+            OperationError::BackendUnavailable(text) => Self::internal_error(text),
             OperationError::PreconditionFailed(text) => Self::precondition_failed(text),
             OperationError::Locked(text) => Self::new(ReplyCode::ResourceLocked, text),
             OperationError::NotSupported(text) => Self::not_implemented(text),
@@ -157,7 +159,7 @@ impl From<OpenError> for Fault {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::UnknownVhost(_) | OpenError::Limit(_) | OpenError::AccessRefused(_) => Self::not_allowed(error),
-            OpenError::BackendUnavailable(_) => Self::not_allowed(error),
+            OpenError::BackendUnavailable(_) => Self::internal_error(error),
             OpenError::Redirected(_) => Self::new(ReplyCode::ConnectionForced, error),
         }
     }

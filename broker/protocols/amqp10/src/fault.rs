@@ -42,6 +42,11 @@ impl Fault {
         Self::link(condition, description).closing(Scope::Connection)
     }
 
+    /// A temporary failure that concerns the whole connection. Clients reconnect after it, but do not attach a link again.
+    fn unavailable(description: impl Display) -> Self {
+        Self::connection(condition::CONNECTION_FORCED, description)
+    }
+
     pub(crate) fn closing(self, scope: Scope) -> Self {
         Self { scope, ..self }
     }
@@ -72,6 +77,7 @@ impl From<OperationError> for Fault {
             | OperationError::AccessRefused(_) => condition::UNAUTHORIZED_ACCESS,
             OperationError::Refused(_) | OperationError::PreconditionFailed(_) => condition::PRECONDITION_FAILED,
             OperationError::NotSupported(_) => condition::NOT_IMPLEMENTED,
+            OperationError::BackendUnavailable(_) => return Self::unavailable(error),
             OperationError::Denied(_) => condition::INTERNAL_ERROR,
             OperationError::Unreadable => condition::DECODE_ERROR,
         };
@@ -83,9 +89,8 @@ impl From<ChannelError> for Fault {
     fn from(error: ChannelError) -> Self {
         match error {
             ChannelError::Operation(error) => error.into(),
-            ChannelError::CatalogUnavailable(_) | ChannelError::QueueTimeout => {
-                Self::link(condition::INTERNAL_ERROR, error)
-            }
+            ChannelError::CatalogUnavailable(_) => Self::unavailable(error),
+            ChannelError::QueueTimeout => Self::link(condition::INTERNAL_ERROR, error),
             ChannelError::QueueDeleted(_) => Self::link(condition::NOT_FOUND, error),
             ChannelError::ExclusiveUse(_) => Self::link(condition::RESOURCE_LOCKED, error),
             _ => Self::link(condition::PRECONDITION_FAILED, error),

@@ -200,6 +200,7 @@ impl From<OperationError> for ApiError {
         match error {
             OperationError::Refused(refusal) => refusal.into(),
             OperationError::AccessRefused(text) => refusal("Access refused.").detailed(text),
+            OperationError::BackendUnavailable(text) => Self::unavailable(text),
             other => Self::bad_request(other.to_string()),
         }
     }

@@ -34,6 +34,11 @@ pub(crate) enum Fault {
     Login(String),
     #[error("a produce request with acks=0 failed with error {}: {}", .0.code.0, .0.message)]
     Unacknowledged(Failure),
+    /// No error code for this is retried in all APIs, and a listing would silently lack the unchecked names.
+    #[error("the authentication backend is unavailable")]
+    BackendUnavailable,
+    #[error("the producer has not sent the offsets that it announced, and may be waiting for a former coordinator")]
+    OffsetsOverdue,
     #[error(transparent)]
     Closed(#[from] CloseReason),
 }
@@ -70,7 +75,8 @@ impl From<StreamError> for Failure {
             StreamError::Conflict => ErrorCode::CONCURRENT_TRANSACTIONS,
             StreamError::OutOfRange(_) => ErrorCode::OFFSET_OUT_OF_RANGE,
             StreamError::LimitReached => ErrorCode::POLICY_VIOLATION,
-            StreamError::Unsupported => ErrorCode::LEADER_NOT_AVAILABLE,
+            // The Java consumer does not expect `LEADER_NOT_AVAILABLE` in a fetch.
+            StreamError::Unsupported => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             // Clients treat this code as an unknown outcome.
             StreamError::Unavailable => ErrorCode::REQUEST_TIMED_OUT,
         };
@@ -110,6 +116,7 @@ impl From<OperationError> for Failure {
         match error {
             OperationError::Refused(refusal) => refusal.into(),
             OperationError::AccessRefused(_) => Self::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, error),
+            OperationError::BackendUnavailable(_) => Self::new(ErrorCode::REQUEST_TIMED_OUT, error),
             _ => Self::new(ErrorCode::INVALID_REQUEST, error),
         }
     }

@@ -112,6 +112,9 @@ impl<'a> View<'a> {
             })
             .await?;
         admin::check_name(name)?;
+        if !session.has_lease() {
+            return Err(Failure { code: ErrorCode::LEADER_NOT_AVAILABLE, ..missing });
+        }
         if !(session.server.config.auto_create_topics && self.request.allow_auto_topic_creation)
             || exchange::is_named(name)
         {

@@ -17,6 +17,7 @@ use warren_replication::types::NodeId;
 
 use crate::Server;
 use crate::coordinator::transactions::Enlisted;
+use crate::coordinator::watchdog::Watchdog;
 use crate::error::Failure;
 use crate::fetch::FetchSessions;
 use crate::topic_cache::{Lookup, TopicCache};
@@ -29,6 +30,7 @@ pub(crate) struct Session {
     pub(crate) access: Access,
     pub(crate) streams: Streams,
     pub(crate) enlisted: Mutex<Enlisted>,
+    pub(crate) watchdog: Watchdog,
     pub(crate) fetches: FetchSessions,
     pub(crate) topics: Mutex<TopicCache>,
     owner: Owner,
@@ -57,6 +59,7 @@ impl Session {
             access,
             streams: context.streams(),
             enlisted: Mutex::default(),
+            watchdog: Watchdog::default(),
             fetches: FetchSessions::default(),
             owner: context.owner(),
         }
@@ -64,6 +67,11 @@ impl Session {
 
     pub(crate) fn broker(&self) -> &dyn Broker {
         self.server.clients.broker()
+    }
+
+    /// Whether this node's catalog has all acknowledged changes. Otherwise a topic that it lacks may exist.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.broker().expired_lease().is_none()
     }
 
     /// The live nodes that have the kind of listener that this client uses, ordered by node.

@@ -58,6 +58,7 @@ impl From<DecodeError> for Fault {
 impl From<OperationError> for Fault {
     fn from(error: OperationError) -> Self {
         let reason = match error {
+            OperationError::BackendUnavailable(_) => return Self::unavailable(error),
             OperationError::AccessRefused(_) => Reason::NOT_AUTHORIZED,
             OperationError::Refused(Refusal::QueueLimit { .. } | Refusal::Limit(_)) => Reason::QUOTA_EXCEEDED,
             _ => Reason::IMPLEMENTATION_SPECIFIC_ERROR,

@@ -113,9 +113,8 @@ impl From<ChannelError> for Fault {
                 "ACCESS_REFUSED"
             }
             ChannelError::Operation(OperationError::NotSupported(_)) => "NOT_IMPLEMENTED",
-            ChannelError::Operation(OperationError::Denied(_)) | ChannelError::CatalogUnavailable(_) => {
-                "INTERNAL_ERROR"
-            }
+            ChannelError::Operation(OperationError::Denied(_) | OperationError::BackendUnavailable(_))
+            | ChannelError::CatalogUnavailable(_) => "INTERNAL_ERROR",
             ChannelError::QueueTimeout | ChannelError::QueueDeleted(_) => "NOT_FOUND",
             _ => "PRECONDITION_FAILED",
         };

@@ -62,7 +62,10 @@ pub(crate) async fn negotiate(
     let (mechanism, credentials) = credentials(&server.config, header("login"), header("passcode"), certificate_user);
     let user = credentials.as_ref().map(|it| it.user.clone()).unwrap_or_default();
     let login = handshake.authenticate(server.transport.protocol(version), mechanism, credentials).await;
-    let login = login.map_err(|_| Fault::fatal(BAD_CONNECT, format_args!("Access refused for user '{user}'")))?;
+    let login = login.map_err(|error| match error.is_transient() {
+        true => Fault::of_code("INTERNAL_ERROR", "the login cannot be checked at present"),
+        false => Fault::fatal(BAD_CONNECT, format_args!("Access refused for user '{user}'")),
+    })?;
 
     let max_body_size = server.config.max_frame_size.get().min(handshake.clients().settings().max_message_size);
     let tuning = Tuning {
@@ -76,9 +79,10 @@ pub(crate) async fn negotiate(
         FieldTable::from([("product", Value::from("STOMP client")), ("session_id", Value::text(session.clone()))]);
     let opened = handshake.open(login, Open { vhost: &vhost, properties, tuning, visitor: None }).await;
     let mut connection = opened.map_err(|error| match error {
-        OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) | OpenError::BackendUnavailable(_) => {
+        OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) => {
             Fault::fatal(BAD_CONNECT, format_args!("Virtual host '{vhost}' access denied")).with_cause(error)
         }
+        OpenError::BackendUnavailable(_) => Fault::of_code("INTERNAL_ERROR", error),
         OpenError::Limit(_) | OpenError::Redirected(_) => Fault::fatal(BAD_CONNECT, error),
     })?;
     let channel = match open_channel(&mut connection) {

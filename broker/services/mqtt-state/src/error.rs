@@ -46,6 +46,7 @@ impl From<OperationError> for StateError {
     fn from(error: OperationError) -> Self {
         match error {
             OperationError::AccessRefused(text) => Self::NotAuthorized(text),
+            OperationError::BackendUnavailable(text) => Self::Unavailable(text),
             other => Self::Invalid(other.to_string()),
         }
     }

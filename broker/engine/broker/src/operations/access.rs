@@ -125,6 +125,12 @@ impl Access {
         self.decisions().is_some_and(|decisions| decisions.has_open_questions())
     }
 
+    /// Whether any check since the login has failed because a backend was unavailable.
+    #[must_use]
+    pub fn has_seen_outage(&self) -> bool {
+        self.decisions().is_some_and(|decisions| decisions.has_seen_outage())
+    }
+
     fn may(&self, catalog: &State, action: Action<'_>) -> bool {
         permits(catalog, &self.principal, &self.vhost, action)
     }
@@ -132,7 +138,11 @@ impl Access {
     fn refused(&self, subject: impl std::fmt::Display) -> OperationError {
         let user = self.principal.user().unwrap_or_default();
         let cause = self.principal.explanation().map(|cause| format!(": {cause}")).unwrap_or_default();
-        OperationError::AccessRefused(format!("access to {subject} refused for user '{user}'{cause}"))
+        let text = format!("access to {subject} refused for user '{user}'{cause}");
+        match self.decisions().is_some_and(|decisions| decisions.is_unavailable()) {
+            true => OperationError::BackendUnavailable(text),
+            false => OperationError::AccessRefused(text),
+        }
     }
 
     /// Checks that the user may connect to the virtual host.

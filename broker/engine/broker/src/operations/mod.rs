@@ -40,6 +40,9 @@ pub enum OperationError {
     /// The user has no permission.
     #[error("{0}")]
     AccessRefused(String),
+    /// The backend that decides on the permission is unavailable. The client should try again later.
+    #[error("{0}")]
+    BackendUnavailable(String),
     /// The request is invalid, or does not fit the queue that it names.
     #[error("{0}")]
     PreconditionFailed(String),

@@ -257,7 +257,9 @@ impl Context {
         if *checked_at == self.routes.renewals() {
             return None;
         }
-        let refusal = self.operate(check).err().filter(|error| matches!(error, OperationError::AccessRefused(_)));
+        let is_refusal =
+            |error: &_| matches!(error, OperationError::AccessRefused(_) | OperationError::BackendUnavailable(_));
+        let refusal = self.operate(check).err().filter(is_refusal);
         if let Some(decisions) = self.access.decisions().filter(|it| refusal.is_some() && it.has_open_questions()) {
             decisions.poll();
             self.check_timeouts_within(BACKEND_POLL);
@@ -413,7 +415,8 @@ impl Context {
     ) -> u64 {
         self.last_proposal += 1;
         let proposal = self.last_proposal;
-        self.proposals.spawn(async move { ProposalResult { channel, proposal, result: result.await } });
+        self.proposals
+            .spawn(warren_tasks::inherited(async move { ProposalResult { channel, proposal, result: result.await } }));
         proposal
     }
 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use warren_broker::monitoring::counters::{Counters, SharedCounters};
-use warren_broker::operations::Access;
 use warren_broker::operations::alarm;
+use warren_broker::operations::{Access, OperationError};
 pub use warren_catalog::Verb;
 use warren_catalog::{Capability, Resource};
 pub use warren_queue_messages::{
@@ -152,7 +152,10 @@ impl Streams {
         let access = access.read();
         let check = || {
             let checked = access.check(&self.0.clients.broker.catalog(), verb, resource);
-            checked.map_err(|error| (StreamError::AccessRefused(error.to_string()), access.is_undecided()))
+            checked.map_err(|error| match error {
+                OperationError::BackendUnavailable(_) => (StreamError::Unavailable, access.is_undecided()),
+                refusal => (StreamError::AccessRefused(refusal.to_string()), access.is_undecided()),
+            })
         };
         match check() {
             // Another task may have taken the open question meanwhile, which looks like a denial.
@@ -298,11 +301,11 @@ impl Stream {
         };
         if !self.0.is_asking.swap(true, SeqCst) {
             let stream = self.clone();
-            tokio::spawn(async move {
+            tokio::spawn(warren_tasks::inherited(async move {
                 // The answer is remembered.
                 let _ = stream.authorize_for(verb).await;
                 stream.0.is_asking.store(false, SeqCst);
-            });
+            }));
         }
         match self.0.was_permitted.load(SeqCst) {
             _ if verb != self.0.verb => Err(StreamError::Unavailable),

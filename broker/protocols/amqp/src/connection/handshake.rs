@@ -89,7 +89,12 @@ pub(super) async fn negotiate(
         other => return Err(unexpected(&other, "starting")),
     };
     let capabilities = Capabilities::of(&start_ok.client_properties);
-    let login = authenticate(server, handshake, &start_ok, capabilities).await?;
+    let Some(login) = authenticate(server, handshake, &start_ok, capabilities).await? else {
+        skip_to_open(driver, wire, server.settings.tuning).await?;
+        return Err(Fault::internal_error("the login cannot be checked at present")
+            .in_method(connection::Open::ID)
+            .into());
+    };
     let properties = start_ok.client_properties;
     if let Some(peer) = handshake.peer() {
         server.early_links.record(&properties, peer.address.ip());
@@ -181,25 +186,36 @@ fn start(server: &AmqpServer, handshake: &Handshake) -> (connection::Start, bool
     (start, drained)
 }
 
+/// Returns `None` if the credentials cannot be checked at present.
 async fn authenticate(
     server: &AmqpServer,
     handshake: &Handshake,
     start_ok: &connection::StartOk,
     capabilities: Capabilities,
-) -> Result<Login, Failure> {
+) -> Result<Option<Login>, Failure> {
     let mechanism = start_ok.mechanism.as_str();
     let credentials = sasl::credentials(&server.settings, mechanism, &start_ok.response, certificate_user(handshake));
     if let (Err(error @ SaslError::UnknownMechanism(_)), Some(_)) = (&credentials, handshake.peer()) {
         return Err(Fault::command_invalid(error).in_method(connection::StartOk::ID).into());
     }
-    handshake.authenticate(&PROTOCOL, mechanism, credentials).await.map_err(|_| {
-        if !capabilities.authentication_failure_close {
-            return Failure::Silent;
-        }
-        Failure::Fault(Fault::access_refused(format_args!(
+    match handshake.authenticate(&PROTOCOL, mechanism, credentials).await {
+        Ok(login) => Ok(Some(login)),
+        Err(error) if error.is_transient() => Ok(None),
+        Err(_) if !capabilities.authentication_failure_close => Err(Failure::Silent),
+        Err(_) => Err(Failure::Fault(Fault::access_refused(format_args!(
             "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
-        )))
-    })
+        )))),
+    }
+}
+
+/// Lets a client that will be rejected proceed to `connection.open`, without raising its frame limit. The Java client
+/// takes any earlier close for wrong credentials, after which Spring's listeners stop permanently.
+async fn skip_to_open(driver: &mut Driver, wire: &mut Wire, proposed: Tuning) -> Result<(), Failure> {
+    let Tuning { channel_max, frame_max, heartbeat } = proposed;
+    wire.out.send(0, &connection::Tune { channel_max, frame_max, heartbeat });
+    let _tune_ok = wire.next_method(driver).await?;
+    let _open = wire.next_method(driver).await?;
+    Ok(())
 }
 
 async fn tune(driver: &mut Driver, wire: &mut Wire, proposed: Tuning) -> Result<Tuning, Failure> {

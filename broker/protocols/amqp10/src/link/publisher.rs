@@ -17,7 +17,7 @@ use super::window::{Amount, Window};
 use super::{Encoder, Inbound, Received, Turn, decided};
 use crate::activemq::Destination;
 use crate::address::{Address, short};
-use crate::fault::Fault;
+use crate::fault::{Fault, Scope};
 use crate::session::Transport;
 use crate::{jms, transactions};
 
@@ -215,6 +215,8 @@ impl PublishingLink {
                     .for_each(|id| turn.transport.settle(&mut turn.shared.frames, id, DeliveryState::Released));
                 return self.check_queue(turn);
             }
+            // The outcome `rejected` would tell the client not to send the message again.
+            Err(fault) if fault.scope == Scope::Connection => return Err(fault),
             Err(fault) => fault,
         };
         transactions::id_of(received.state.as_ref()).inspect(|id| turn.shared.transactions.fail(id, &fault.error));

@@ -147,7 +147,9 @@ impl Management {
                 _ => 400,
             },
             ChannelError::QueueDeleted(_) => 404,
-            ChannelError::CatalogUnavailable(_) => 503,
+            ChannelError::CatalogUnavailable(_)
+            | ChannelError::QueueTimeout
+            | ChannelError::Operation(OperationError::BackendUnavailable(_)) => 503,
             _ => 400,
         };
         self.respond(&Response::error(status, error));

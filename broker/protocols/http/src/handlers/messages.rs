@@ -76,7 +76,7 @@ pub(crate) async fn publish(
     match send(&api, &user, &vhost, Publish { exchange, routing_key, properties, body: payload, mandatory: true })
         .await?
     {
-        Published::Rejected => Err(ApiError::unavailable("a queue rejected the message: it is full or was deleted")),
+        Published::Rejected => Err(ApiError::unavailable("a queue rejected the message: it is full")),
         published => Ok(Json(json!({ "routed": published == Published::Confirmed }))),
     }
 }
@@ -177,9 +177,10 @@ pub(crate) fn queue(api: &Api, user: &User, vhost: &str, name: &str) -> ApiResul
         return Err(ApiError::not_found(format!("NOT_FOUND - {missing}")));
     }
     let access = user.access(vhost);
-    if let Err(OperationError::AccessRefused(text)) = access.check(&catalog, Verb::Read, &access.queue(name)) {
-        return Err(refusal(&format!("ACCESS_REFUSED - {text}")));
-    }
+    access.check(&catalog, Verb::Read, &access.queue(name)).map_err(|error| match error {
+        OperationError::AccessRefused(text) => refusal(&format!("ACCESS_REFUSED - {text}")),
+        other => other.into(),
+    })?;
     let operations = Operations { catalog: &catalog, access: &access, owner: User::owner(api) };
     operations.queue_to_take_from(name, "basic.get").map_err(|error| match error {
         OperationError::NotSupported(text) => ApiError::bad_request(format!("540 {text}")),

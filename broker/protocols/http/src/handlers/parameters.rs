@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use warren_broker::authorization::Tag;
 use warren_broker::authorization::owned::Owned;
 use warren_broker::catalog::vhosts;
+use warren_broker::operations::OperationError;
 use warren_catalog::{Capability, Command, ParameterKey, VhostLimits};
 use warren_definitions::fields::{Body, Field, Kind, required};
 use warren_definitions::parameters::{VHOST_LIMITS, all};
@@ -92,7 +93,10 @@ pub(crate) async fn set(
     let loopback_users = &api.clients.settings().loopback_users;
     let authorize = || warren_links::authorize(&api.cluster.catalog(), loopback_users, &owner, &key, &value);
     // RabbitMQ reports this as a failed validation, too.
-    owner.resolve(authorize).await.map_err(|refusal| invalid(refusal.to_string()))?;
+    owner.resolve(authorize).await.map_err(|error| match error {
+        OperationError::BackendUnavailable(_) => error.into(),
+        refusal => invalid(refusal.to_string()),
+    })?;
     let (is_new, value) = {
         let catalog = api.cluster.catalog();
         (catalog.parameters().get(&key).is_none(), Owned { owner: Some(owner), value }.to_stored(&catalog))

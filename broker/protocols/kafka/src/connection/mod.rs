@@ -63,7 +63,7 @@ fn close_timeout(settings: &Settings) -> Duration {
 fn log(fault: &Fault) {
     match fault {
         Fault::Lost(_) | Fault::Rejected => debug!(reason = %fault, "Kafka connection closed"),
-        Fault::Closed(_) => info!(reason = %fault, "closing a Kafka connection"),
+        Fault::Closed(_) | Fault::OffsetsOverdue => info!(reason = %fault, "closing a Kafka connection"),
         _ => warn!(reason = %fault, "closing a Kafka connection"),
     }
 }
@@ -166,7 +166,15 @@ impl StateMachine for Open {
 
     fn sources(&mut self) -> (&mut Connection, &mut Wire, impl Future<Output = Self::Work> + Send) {
         let progress = self.requests.progress(self.connection.is_paused());
-        (&mut self.connection, &mut self.wire, progress)
+        let watchdog = &self.session.watchdog;
+        let work = async move {
+            tokio::select! {
+                biased;
+                responses = progress => responses,
+                () = watchdog.expired() => Err(Fault::OffsetsOverdue),
+            }
+        };
+        (&mut self.connection, &mut self.wire, work)
     }
 
     /// Reading at most one request beyond [`Ahead`] bounds the input, and detects a client that leaves during a long request.
@@ -177,6 +185,7 @@ impl StateMachine for Open {
     fn on_input(&mut self, input: Input<Self::Work>) -> Result<(), Fault> {
         match input {
             Input::Read(bytes) => self.wire.last_read = bytes,
+            Input::Work(_) if self.session.access.has_seen_outage() => return Err(Fault::BackendUnavailable),
             Input::Work(responses) => self.wire.send(responses?),
             Input::Lost(lost) => return Err(lost.into()),
             Input::Event(Event::Close(reason)) => return Err(reason.into()),
@@ -238,6 +247,9 @@ impl StateMachine for Open {
             let complete = async {
                 while requests.starting.is_some() || (is_listening && !requests.replies.is_empty()) {
                     let Ok(responses) = requests.progress(false).await else { break };
+                    if session.access.has_seen_outage() {
+                        break;
+                    }
                     wire.send(responses);
                 }
             };

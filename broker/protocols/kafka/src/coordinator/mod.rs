@@ -4,6 +4,7 @@
 //! - `index.rs` connects the other writers of offsets to the coordinator's index
 //! - `classic.rs` and `consumer.rs` serve the members of the two group protocols, and `offsets.rs` their offsets
 //! - `admin.rs` lists, describes and deletes groups; `transactions.rs` serves transactional producers
+//! - `watchdog.rs` wakes producers that wait for a former coordinator
 
 pub(crate) mod admin;
 pub(crate) mod classic;
@@ -12,6 +13,7 @@ pub(crate) mod consumer;
 pub(crate) mod index;
 pub(crate) mod offsets;
 pub(crate) mod transactions;
+pub(crate) mod watchdog;
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,10 @@
 //! Commits, reads and deletes the offsets of groups.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use tokio::time::timeout;
+use warren_broker::clock;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Role};
 use warren_coordinator::group::Caller;
@@ -19,6 +22,8 @@ use crate::session::{Call, Session};
 
 /// An OffsetFetch response gets no further groups when it has this size.
 const MAX_FETCH_BYTES: usize = 16 << 20;
+/// How long after the end of the node's lease a commit still waits for the next one.
+const LEASE_WAIT: Duration = Duration::from_secs(5);
 
 /// A partition's index with its stream.
 type Resolved = (i32, Result<QueueId, ErrorCode>);
@@ -86,7 +91,17 @@ pub(super) fn committed(
     Ok(Committed { offset, leader_epoch, metadata: metadata.into(), user })
 }
 
+/// Waits out a short lapse of the lease, because librdkafka repeats a failed commit only twice.
+async fn await_lease(session: &Session) {
+    if let Some(expiry) = session.broker().expired_lease() {
+        let lapse = Duration::from_micros(clock::now().micros_since(expiry));
+        // Without a lease, the coordinator rejects the commit.
+        _ = timeout(LEASE_WAIT.saturating_sub(lapse), session.broker().next_lease()).await;
+    }
+}
+
 pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::Request) -> offset_commit::Response {
+    await_lease(&session).await;
     let mut selection = Selection::new();
     for offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: offset_commit::Partition| {
@@ -149,7 +164,24 @@ fn fetched(partition_index: i32, found: Result<Option<Committed>, ErrorCode>) ->
     }
 }
 
+/// Reports every temporary failure as `COORDINATOR_LOAD_IN_PROGRESS`. After the other codes, librdkafka keeps its partitions
+/// without ever reading them. Any node can read offsets, and a member learns of a new coordinator from its heartbeats.
 async fn fetch_group(
+    session: &Session,
+    request: &offset_fetch::Group,
+    is_stable: bool,
+) -> Result<Vec<offset_fetch::TopicResult>, ErrorCode> {
+    // A topic that an outdated catalog lacks would seem to have no offset, and the consumer would reset its position.
+    if !session.has_lease() {
+        return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+    }
+    read_group(session, request, is_stable).await.map_err(|code| match code {
+        ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        other => other,
+    })
+}
+
+async fn read_group(
     session: &Session,
     request: &offset_fetch::Group,
     is_stable: bool,

@@ -75,10 +75,12 @@ pub(crate) async fn add_offsets(call: Call, request: add_offsets_to_txn::Request
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         transaction.as_coordinator()?.add_partitions(producer, &[]).await
     };
-    add_offsets_to_txn::Response {
-        error_code: compatible(code_of(&added.await), call.version >= 2),
-        throttle_time_ms: 0,
+    let added = added.await;
+    if added.is_ok() {
+        let Session { watchdog, server, access, .. } = &*call.session;
+        watchdog.start(&server.coordinator, &access.vhost, request.transactional_id, request.group_id);
     }
+    add_offsets_to_txn::Response { error_code: compatible(code_of(&added), call.version >= 2), throttle_time_ms: 0 }
 }
 
 pub(crate) async fn commit_offsets(call: Call, request: txn_offset_commit::Request) -> txn_offset_commit::Response {
@@ -149,13 +151,17 @@ impl Producing {
         }
         if self.failure.is_none() {
             let producer = Producer { id: batch.producer_id(), epoch: batch.producer_epoch() };
+            let has_lease = session.has_lease();
             self.failure = self.enlist(session, producer).await.err().map(|code| match code {
-                // The only retriable code that all clients expect here, and that does not make them refresh metadata.
-                ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::CONCURRENT_TRANSACTIONS => {
-                    Failure::new(ErrorCode::NOT_ENOUGH_REPLICAS, "the transaction's coordinator is not ready")
-                }
-                ErrorCode::NOT_COORDINATOR => {
+                // The virtual host has no coordinator stream.
+                ErrorCode::NOT_COORDINATOR if has_lease => {
                     Failure::new(ErrorCode::INVALID_PRODUCER_ID_MAPPING, "unknown transactional ID")
+                }
+                // The only retriable code that all clients expect here, and that does not make them refresh metadata.
+                ErrorCode::NOT_COORDINATOR
+                | ErrorCode::COORDINATOR_NOT_AVAILABLE
+                | ErrorCode::CONCURRENT_TRANSACTIONS => {
+                    Failure::new(ErrorCode::NOT_ENOUGH_REPLICAS, "the transaction's coordinator is not ready")
                 }
                 other => Failure::new(compatible(other, false), "cannot add the partition to the transaction"),
             });

@@ -78,7 +78,7 @@ impl Cursor {
         (self.stream, self.watch) = (None, None);
         self.error = match error {
             // Clients refresh their metadata and retry after this error.
-            StreamError::Unavailable | StreamError::Unsupported => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            StreamError::Unavailable => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             other => Failure::from(other).code,
         };
     }

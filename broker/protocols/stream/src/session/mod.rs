@@ -64,8 +64,8 @@ pub(crate) struct Session {
     last_correlation: u32,
     /// The request whose new access token is being verified.
     renewal: Option<Reply>,
-    /// Set when the last response of the connection is in the output.
-    is_answered: bool,
+    /// Set when a request has ended the connection.
+    end: Option<End>,
 }
 
 /// Everything that waits for streams or the catalog.
@@ -125,7 +125,7 @@ impl Session {
             wants_committed,
             last_correlation: 0,
             renewal: None,
-            is_answered: false,
+            end: None,
             connection,
         }
     }
@@ -162,7 +162,7 @@ impl Session {
 
     fn on_commands(&mut self) -> Result<(), End> {
         let mut check_budget = CHECK_BUDGET;
-        while !self.is_answered && !self.is_paused() {
+        while self.end.is_none() && !self.is_paused() {
             let command = match self.blocked.take() {
                 Some(publish) => Command::Publish(publish),
                 None => match self.wire.next_command()? {
@@ -191,7 +191,7 @@ impl Session {
                 Command::Tune { .. } | Command::CloseResponse => return Err(End::unexpected()),
             }
         }
-        if self.is_answered { Err(End::Answered) } else { Ok(()) }
+        self.end.take().map_or(Ok(()), Err)
     }
 
     fn on_request(&mut self, reply: Reply, request: Request) -> Result<(), End> {
@@ -243,13 +243,33 @@ impl Session {
         }));
     }
 
+    /// Clients never retry after `StreamDoesNotExist`, but a node without a lease may not know a new stream yet.
+    fn verified(&self, code: Code) -> Code {
+        match code {
+            Code::StreamDoesNotExist if self.connection.context.broker().expired_lease().is_some() => {
+                Code::StreamNotAvailable
+            }
+            other => other,
+        }
+    }
+
+    /// Ends the connection after an outage of its authorization backend. The client then reconnects, and repeats its
+    /// unconfirmed publishes in order, which it would not do after an error.
+    fn check_backend(&self) -> Result<(), End> {
+        match self.connection.context.access().has_seen_outage() {
+            true => Err(End::Forced("the authentication backend is unavailable".to_owned())),
+            false => Ok(()),
+        }
+    }
+
     fn respond(&mut self, reply: Reply, code: Code) {
+        let code = self.verified(code);
         self.wire.out.response(reply.key, reply.correlation, code);
     }
 
     fn respond_and_close(&mut self, reply: Reply, code: Code) {
         self.respond(reply, code);
-        self.is_answered = true;
+        self.end = Some(End::Answered);
     }
 
     /// Ends all publishers and subscriptions of these streams, because clients assume that of every `MetadataUpdate`.
@@ -293,6 +313,7 @@ impl StateMachine for Session {
     }
 
     fn on_input(&mut self, input: Input<Progress>) -> Result<(), End> {
+        self.check_backend()?;
         match input {
             Input::Event(event) => self.on_event(event)?,
             Input::Work(Progress::Streams(completion)) => completion.into_iter().for_each(|complete| complete(self)),
@@ -324,7 +345,7 @@ impl StateMachine for Session {
         let drained = async {
             self.work.finish_stores().await;
             // The client reconnects, and would duplicate the messages that it has no confirm for.
-            if matches!(end, End::Forced(_)) {
+            if matches!(end, End::Forced(_)) && self.check_backend().is_ok() {
                 self.drain_publishers().await;
             }
         };

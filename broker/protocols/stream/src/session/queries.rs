@@ -6,11 +6,11 @@ use tracing::warn;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Fetch, Fetched, Start, Stream, StreamError};
 use warren_replication::types::Offset;
-use warren_stream::{Code, OffsetSpec, Output};
+use warren_stream::{Code, Key, OffsetSpec, Output};
 
 use super::subscriptions::start;
 use super::{MAX_REFERENCE, Reply, Session};
-use crate::fault;
+use crate::fault::{self, End};
 
 impl Session {
     /// Opens a stream, asks it a question, and encodes the answer or responds with the error.
@@ -25,8 +25,20 @@ impl Session {
         let answer = async move { ask(streams.open(&name, verb).await?).await };
         self.wait(answer, move |session, answer| match answer {
             Ok(answer) => respond(&mut session.wire.out, answer),
-            Err(error) => session.respond(reply, fault::of_stream(&error)),
+            Err(error) => session.fail_query(reply, &error),
         });
+    }
+
+    /// The Java client takes any error for "nothing is stored". Its consumer would then skip or repeat messages, and its
+    /// producer would reuse publishing IDs, whose messages are dropped. A closed connection fails the request instead.
+    fn fail_query(&mut self, reply: Reply, error: &StreamError) {
+        let code = self.verified(fault::of_stream(error));
+        let is_temporary = code == Code::StreamNotAvailable && *error != StreamError::Unsupported;
+        if is_temporary && matches!(reply.key, Key::QueryOffset | Key::QueryPublisherSequence) {
+            self.end = Some(End::Forced(format!("cannot read a stored offset or sequence number: {error}")));
+        } else {
+            self.respond(reply, code);
+        }
     }
 
     pub(super) fn query_sequence(&mut self, reply: Reply, reference: String, stream: String) {

@@ -118,7 +118,7 @@ impl Session {
                 stream.iter().flat_map(|stream| stream.in_sync()).filter_map(|node| references.get(&node).copied());
             let replicas = in_sync.filter(|replica| leader.is_some_and(|leader| leader != *replica)).collect();
             let code = match (&stream, leader) {
-                (None, _) => Code::StreamDoesNotExist,
+                (None, _) => self.verified(Code::StreamDoesNotExist),
                 (Some(_), None) => Code::StreamNotAvailable,
                 (Some(_), Some(_)) => Code::Ok,
             };

@@ -8,7 +8,7 @@ mod state;
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use warren_kafka::ErrorCode;
 use warren_replication::types::QueueId;
 
@@ -82,6 +82,22 @@ impl<'a> TransactionHandle<'a> {
     /// The coordinator stream is unavailable.
     pub async fn describe(self) -> Result<Option<Transaction>, ErrorCode> {
         Ok(self.records()?.read(self.id).await?.map(|stored| stored.state))
+    }
+
+    /// Whether the current transaction stays open for this long without offsets of the group, or its state is unknown.
+    pub async fn lacks_offsets_for(self, group: &str, duration: Duration) -> bool {
+        let number_if_lacking = |found: Option<Transaction>| {
+            found.filter(|it| it.phase == Phase::Ongoing && !it.offsets.contains_key(group)).map(|it| it.number)
+        };
+        let before = self.describe().await.map(number_if_lacking);
+        if before == Ok(None) {
+            return false;
+        }
+        sleep(duration).await;
+        match self.describe().await.map(number_if_lacking) {
+            Ok(None) => false,
+            after => before.is_err() || after.is_err() || after == before,
+        }
     }
 
     /// Starts a new epoch, which fences all earlier ones, after it has finished their transaction.
