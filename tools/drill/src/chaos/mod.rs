@@ -2,6 +2,7 @@
 //!
 //! - `schedule`: what a seed generates; `topology`: the clusters and their policies
 //! - `run`: executes a schedule, with `faults`, `fork`, `partial` and `operations` on a `site`; `relay`: the network between sites
+//! - `scenarios`: sequences of faults that test the automatic remedies; `placement`: checks copies and leaders
 //! - `archive`: the bucket, its faults, and the restore to a random time
 //! - `goals`: the effects that operations must have
 //! - `workload`: the clients; `ledger`: checks what they saw; `verify`: compares replicas; `checks`: all other checks
@@ -14,8 +15,10 @@ mod goals;
 mod ledger;
 mod operations;
 mod partial;
+mod placement;
 mod relay;
 mod run;
+mod scenarios;
 mod schedule;
 mod site;
 mod topology;

@@ -11,19 +11,21 @@ use warren_amqp_client::Uri;
 
 use super::Topology;
 use super::run::Run;
-use super::schedule::Step;
+use super::schedule::{Action, Step};
 use super::site::Site;
 use super::workload::{PROBE, probe};
 use crate::cluster::{find_queue, is_in_sync};
 use crate::local::Facility;
-use crate::{Cluster, DrillError, Evidence, Fault, Traffic};
+use crate::{Cluster, DrillError, Evidence, Fault, FaultError, Traffic};
 
 /// The delay of a slow disk or link. A confirm that waits for either takes at least this long.
 const DELAY: Duration = Duration::from_millis(300);
 const LOSS_PERCENT: u32 = 30;
+/// The limit for confirms that may have to wait for a slow node.
+pub(super) const ANY_SPEED: Duration = Duration::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     SlowDisk,
     SlowLink,
     LossyLink,
@@ -48,25 +50,32 @@ const KINDS: [Kind; 11] = [
     Kind::Cut { peer: 0, is_one_way: false },
     Kind::Cut { peer: 1, is_one_way: false },
 ];
+/// The kinds that leave a node reachable.
+const SLOWNESS: [Kind; 2] = [Kind::SlowDisk, Kind::SlowLink];
 const ROLES: [&str; 3] = ["the leader", "a mirror", "the catalog leader"];
 /// The number of combinations of a kind and a role. A step's `choice` selects one.
 pub(super) const CASES: usize = KINDS.len() * ROLES.len();
 
-fn case(step: &Step) -> (Kind, usize) {
-    let case = step.choice as usize % CASES;
-    (KINDS[case / ROLES.len()], case % ROLES.len())
-}
-
-/// The part of the nodes' environment that such a step needs.
-pub(super) fn facility(step: &Step) -> Facility {
-    match case(step).0 {
-        Kind::SlowDisk => Facility::SlowSyncs,
-        Kind::Cut { .. } => Facility::Network,
-        _ => Facility::PacketFilters,
-    }
-}
-
 impl Kind {
+    /// The kind that a step's `choice` selects.
+    pub(super) fn of(step: &Step) -> Self {
+        let choice = step.choice as usize;
+        match step.action {
+            Action::PartialFailure => KINDS[choice % CASES / ROLES.len()],
+            Action::CrashDuringBypass => SLOWNESS[choice % SLOWNESS.len()],
+            _ => KINDS[choice % KINDS.len()],
+        }
+    }
+
+    /// The part of the nodes' environment that it needs.
+    pub(super) const fn facility(self) -> Facility {
+        match self {
+            Self::SlowDisk => Facility::SlowSyncs,
+            Self::Cut { .. } => Facility::Network,
+            _ => Facility::PacketFilters,
+        }
+    }
+
     /// The faults, their repair, and the nodes that they concern.
     fn faults(self, node: String, others: &[String]) -> (Vec<Fault>, Fault, Vec<String>) {
         let mut affected = vec![node.clone()];
@@ -101,15 +110,28 @@ impl Kind {
 }
 
 /// The result of the probes: the node that served last, the moment of that, and the highest median confirm time.
-struct Service {
-    node: String,
-    median: Duration,
+pub(super) struct Service {
+    pub(super) node: String,
+    pub(super) median: Duration,
     done: Instant,
 }
 
 impl Site {
+    /// The nodes that serve clients.
+    pub(super) fn data_nodes(&self) -> Vec<(String, Uri)> {
+        self.local.nodes().into_iter().filter(|(name, _)| !self.local.is_witness(name)).collect()
+    }
+
+    /// Injects a partial failure until the next repair. Returns its description and the nodes that it concerns.
+    pub(super) fn impair(&mut self, kind: Kind, node: &str) -> Result<(String, Vec<String>), FaultError> {
+        let others: Vec<String> = self.names().into_iter().filter(|other| other != node).collect();
+        let (faults, repair, affected) = kind.faults(node.to_owned(), &others);
+        self.inject_until(&faults, repair)?;
+        Ok((faults[0].to_string(), affected))
+    }
+
     /// Declares the probe queue, and returns the nodes in the order of the [`ROLES`].
-    fn probe_roles(&self) -> Result<[String; 3], String> {
+    pub(super) fn probe_roles(&self) -> Result<[String; 3], String> {
         let declare = self.client(0).put::<IgnoredAny>(&format!("/api/queues/%2F/{PROBE}"), &json!({"durable": true}));
         declare.map_err(|error| error.to_string())?;
         let row = find_queue(&self.local, PROBE).filter(is_in_sync).ok_or("it is not in sync")?;
@@ -121,7 +143,7 @@ impl Site {
     }
 
     /// The line of `warren status --strict` that has one of these causes and the name of this node.
-    fn diagnosis(&self, asked: &str, node: &str, causes: &[&str]) -> Result<String, String> {
+    pub(super) fn diagnosis(&self, asked: &str, node: &str, causes: &[&str]) -> Result<String, String> {
         let index = self.names().iter().position(|name| name == asked).unwrap_or(0);
         let report = self.run_on(index, &["status", "--strict"]).err().ok_or("status --strict succeeds")?;
         let is_cause = |part: &&str| part.contains(node) && causes.iter().any(|cause| part.contains(cause));
@@ -132,47 +154,73 @@ impl Site {
 
 impl Run<'_> {
     /// The fault lasts until the next repair, so later steps add to it.
-    pub(super) fn fail_partially(&mut self, step: &Step) -> Result<bool, DrillError> {
+    pub(super) fn fail_partially(&mut self, step: &Step) -> Result<(), DrillError> {
         self.settle()?;
-        let ((kind, role), chaos, site) = (case(step), self.chaos, &self.sites[0]);
-        let node = chaos.await_value("the probe queue", || site.probe_roles())?[role].clone();
-        let others: Vec<String> = site.names().into_iter().filter(|other| *other != node).collect();
-        let (faults, repair, affected) = kind.faults(node.clone(), &others);
-        let mut served = site.local.nodes();
-        served.retain(|(name, _)| !site.local.is_witness(name));
+        let kind = Kind::of(step);
+        let role = step.choice as usize % ROLES.len();
+        let site = &self.sites[0];
+        let node = self.chaos.await_value("the probe queue", || site.probe_roles())?[role].clone();
+        let healthy_ms = self.await_service(&site.data_nodes(), true, ANY_SPEED)?.median.as_secs_f64() * 1000.0;
+        let observed = format!("{node} is {}; before the fault, confirms take {healthy_ms:.1} ms", ROLES[role]);
+        self.sites[0].record(Evidence { fault: step.action.to_string(), observed });
+        self.keeping_copies_if_slow(kind, |run| run.endure(kind, &node))
+    }
+
+    /// See [`Run::keeping_copies`]. An unreachable node may cost more copies than a slow one.
+    pub(super) fn keeping_copies_if_slow(
+        &mut self,
+        kind: Kind,
+        work: impl FnOnce(&mut Self) -> Result<(), DrillError>,
+    ) -> Result<(), DrillError> {
+        if SLOWNESS.contains(&kind) { self.keeping_copies(work) } else { work(self) }
+    }
+
+    /// Injects a partial failure, and waits until clients of the other nodes work and `warren status` names the cause.
+    pub(super) fn endure(&mut self, kind: Kind, node: &str) -> Result<(), DrillError> {
+        let begin = Instant::now();
+        let (fault, affected) = self.sites[0].impair(kind, node)?;
+        let site = &self.sites[0];
+        let mut served = site.data_nodes();
         // If a cut separates the two nodes of a pair, their clients must be served by either.
         let needs_all = served.iter().any(|(name, _)| !affected.contains(name));
         if !needs_all && self.schedule.topology == Topology::Witness {
             // Both mirrors lead queues, so neither can serve all of them.
-            return Ok(self.sites[0].inject_until(&faults, repair)?);
+            return Ok(());
         }
         served.retain(|(name, _)| !needs_all || !affected.contains(name));
-        let healthy = self.await_service(&served, needs_all, Duration::MAX)?;
+        // A pair has no copy to spare, so it waits for a node that still responds.
+        let is_of_pair = self.schedule.topology.has_witness() && !site.local.is_witness(node);
+        let responds = SLOWNESS.contains(&kind) || kind == Kind::LossyLink;
+        let limit = if is_of_pair && responds { ANY_SPEED } else { DELAY };
 
-        let (begin, fault) = (Instant::now(), format!("{} ({})", faults[0], ROLES[role]));
-        self.sites[0].inject_until(&faults, repair)?;
-        let (first, site) = (self.await_service(&served, needs_all, DELAY)?, &self.sites[0]);
-        let cause =
-            chaos.await_value("status to name the cause", || site.diagnosis(&first.node, &node, kind.causes()))?;
+        let first = self.await_service(&served, needs_all, limit)?;
+        let diagnosis = || site.diagnosis(&first.node, node, kind.causes());
+        let cause = self.chaos.await_value("status to name the cause", diagnosis)?;
         let [seconds, named] = [first.done, Instant::now()].map(|time| (time - begin).as_secs_f64());
         // The roles have moved by now, which must not have ended the service.
-        let later = self.await_service(&served, needs_all, DELAY)?;
-        let [healthy, first, later] = [healthy, first, later].map(|it| it.median.as_secs_f64() * 1000.0);
+        let later = self.await_service(&served, needs_all, limit)?;
+        let [first, later] = [first, later].map(|it| it.median.as_secs_f64() * 1000.0);
         let observed = format!(
-            "clients work after {seconds:.1} s; confirms take {first:.1} ms, later {later:.1} ms, before \
-             {healthy:.1} ms; after {named:.1} s, status reports \"{cause}\""
+            "clients work after {seconds:.1} s; confirms take {first:.1} ms, later {later:.1} ms; after {named:.1} s, \
+             status reports \"{cause}\""
         );
         self.sites[0].record(Evidence { fault, observed });
-        Ok(true)
+        Ok(())
     }
 
     /// Waits until clients of all these nodes, or of any, work with a median confirm below `limit`.
-    fn await_service(&self, nodes: &[(String, Uri)], needs_all: bool, limit: Duration) -> Result<Service, DrillError> {
+    pub(super) fn await_service(
+        &self,
+        nodes: &[(String, Uri)],
+        needs_all: bool,
+        limit: Duration,
+    ) -> Result<Service, DrillError> {
         let runtime = &self.chaos.runtime;
+        let timeout = (limit == ANY_SPEED).then_some(self.chaos.timeout);
         let result = self.chaos.await_value("clients to declare, publish and consume", || {
             let mut probes = JoinSet::new();
             for (node, uri) in nodes.iter().cloned() {
-                probes.spawn_on(async move { (node, probe(uri, limit).await) }, runtime);
+                probes.spawn_on(async move { (node, probe(uri, limit, timeout).await) }, runtime);
             }
             let (mut slowest, mut errors) = (None::<Service>, Vec::new());
             while let Some(ended) = runtime.block_on(probes.join_next()) {

@@ -13,6 +13,7 @@ use super::archive::{self, Archive};
 use super::ledger::Ledger;
 use super::operations::{Backup, MAX_NODES};
 use super::relay::Relay;
+use super::scenarios::RETURN_DELAY;
 use super::schedule::{Action, Schedule, Step};
 use super::site::{Site, has_option, supports};
 use super::topology::Topology;
@@ -155,6 +156,10 @@ impl<'a> Run<'a> {
         setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
         let spills = schedule.workloads.contains(&Workload::Idle) && has_option(&setup.program, SPILLING);
         setup.settings.extend(spills.then(|| (SPILLING.0.to_owned(), SPILLING.1.to_owned())));
+        let has_scenario = schedule.step.iter().any(|step| Action::SCENARIOS.contains(&step.action));
+        if has_scenario && has_option(&setup.program, RETURN_DELAY) {
+            setup.settings.push((RETURN_DELAY.0.to_owned(), RETURN_DELAY.1.to_owned()));
+        }
         let site = |name: &&str| {
             let mut setup = setup.clone();
             setup.settings.push(("cluster.name".to_owned(), (*name).to_owned()));
@@ -254,7 +259,11 @@ impl<'a> Run<'a> {
             Action::LoseSegments => return self.damage(step, Some(Damage::LoseSegments)),
             Action::RollBack => return self.damage(step, Some(Damage::RollBack)),
             Action::Wipe => return self.damage(step, None),
-            Action::PartialFailure => return self.fail_partially(step),
+            Action::PartialFailure => self.fail_partially(step)?,
+            Action::Starve => self.scenario(step, Self::starve)?,
+            Action::MovingFailure => self.scenario(step, Self::move_failure)?,
+            Action::FlappingFailure => self.scenario(step, Self::flap)?,
+            Action::CrashDuringBypass => self.scenario(step, Self::crash_during_bypass)?,
             Action::RestoreMajority => return self.restore_majority(step),
             action if Action::BUCKET_FAULTS.contains(&action) => return self.fault_bucket(step),
             _ => {

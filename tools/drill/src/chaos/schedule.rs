@@ -18,6 +18,8 @@ use crate::local::Facility;
 const MAX_OPEN_FAULTS: usize = 3;
 /// The seeds that are multiples of this number add the workload `archive`.
 const ARCHIVING_SEEDS: u32 = 4;
+/// The seeds that are multiples of this number add one of the [`Action::SCENARIOS`].
+const SCENARIO_SEEDS: u32 = 3;
 /// The pauses after a step in milliseconds, with their weights. The longest exceeds all timeouts between nodes.
 const PAUSES: [(u64, u32); 6] = [(0, 20), (100, 20), (400, 30), (1200, 20), (3500, 9), (35_000, 1)];
 
@@ -56,7 +58,9 @@ impl Step {
             Action::Isolate | Action::Cut => Some(Facility::Network),
             Action::PowerLoss | Action::PowerLossAll | Action::FillDisk | Action::FailDisk => Some(Facility::Disks),
             Action::JumpClock => Some(Facility::Clocks),
-            Action::PartialFailure => Some(partial::facility(self)),
+            Action::PartialFailure | Action::MovingFailure | Action::FlappingFailure | Action::CrashDuringBypass => {
+                Some(partial::Kind::of(self).facility())
+            }
             _ => None,
         }
     }
@@ -83,6 +87,11 @@ pub(super) enum Action {
     FillDisk,
     FailDisk,
     PartialFailure,
+
+    Starve,
+    MovingFailure,
+    FlappingFailure,
+    CrashDuringBypass,
 
     BucketOutage,
     BucketDelay,
@@ -134,6 +143,9 @@ impl Action {
     /// The same for the bucket. All belong to every schedule with the workload `archive`.
     pub(super) const BUCKET_FAULTS: [Self; 5] =
         [Self::BucketOutage, Self::BucketDelay, Self::AmbiguousWrite, Self::LoseObject, Self::DamageObject];
+    /// Sequences of faults that end with their own repair.
+    pub(super) const SCENARIOS: [Self; 4] =
+        [Self::Starve, Self::MovingFailure, Self::FlappingFailure, Self::CrashDuringBypass];
     const DAMAGE: [Self; 7] = [
         Self::FlipLogTail,
         Self::FlipBit,
@@ -173,6 +185,7 @@ impl Action {
             Self::Switchover => matches!(topology, Topology::PrimaryBackup | Topology::Standby),
             Self::Join | Self::Decommission => matches!(topology, Topology::ThreeNodes | Topology::FiveNodes),
             Self::Isolate | Self::Cut | Self::PartialFailure => topology.sites().len() == 1,
+            scenario if Self::SCENARIOS.contains(&scenario) => topology.sites().len() == 1,
             Self::Upgrade => upgrades,
             Self::RestoreMajority => topology == Topology::ThreeNodes,
             damage if Self::DAMAGE.contains(&damage) => topology.confirms_on_two_disks(),
@@ -236,6 +249,9 @@ impl Schedule {
         actions
             .retain(|it| it.fits(topology, upgrades) && (random.random() || it.is_essential() || *it == Action::Kill));
         actions.extend(Action::BUCKET_FAULTS.into_iter().filter(|_| archives));
+        if seed.is_multiple_of(SCENARIO_SEEDS) && !upgrades {
+            actions.extend(Action::SCENARIOS.choose(random).filter(|it| it.fits(topology, upgrades)));
+        }
         let (mut step, mut open_faults) = (Vec::new(), 0);
         let mut push = |action: Action, random: &mut StdRng| {
             let pause_ms = PAUSES.choose_weighted(random, |pause| pause.1).map_or(0, |pause| pause.0);
@@ -267,13 +283,15 @@ impl Schedule {
         Self { seed, topology, workloads, settings, step }
     }
 
-    /// Replaces the steps by each partial failure in turn, on each role.
+    /// Replaces the steps by each partial failure in turn, on each role, followed by each scenario.
     ///
     /// # Errors
     /// The topology has more than one site.
     pub fn with_all_partial_failures(self) -> Result<Self, DrillError> {
-        let step = |choice| Step { action: Action::PartialFailure, site: 0, node: 0, choice, pause_ms: 0 };
-        Self { step: (0..).take(partial::CASES).map(step).collect(), ..self }.checked()
+        let step = |action, choice| Step { action, site: 0, node: 0, choice, pause_ms: 0 };
+        let failures = (0..).take(partial::CASES).map(|choice| step(Action::PartialFailure, choice));
+        let scenarios = Action::SCENARIOS.map(|action| step(action, 0));
+        Self { step: failures.chain(scenarios).collect(), ..self }.checked()
     }
 
     /// A new seed that is short enough to type.
@@ -356,6 +374,14 @@ mod tests {
     fn a_few_seeds_cover_all_actions() {
         let steps: Vec<Step> = (0..60).flat_map(|seed| Schedule::generate(seed, 100, None, &[], true).step).collect();
         for action in [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat() {
+            assert!(steps.iter().any(|step| step.action == action), "{action}");
+        }
+    }
+
+    #[test]
+    fn a_few_seeds_cover_all_scenarios() {
+        let steps: Vec<Step> = (0..150).flat_map(|seed| Schedule::generate(seed, 40, None, &[], false).step).collect();
+        for action in Action::SCENARIOS {
             assert!(steps.iter().any(|step| step.action == action), "{action}");
         }
     }

@@ -18,6 +18,8 @@ const PLACEMENTS: [&str; 7] = [
 ];
 /// The name of the policy that matches all queues.
 pub(super) const MAIN_POLICY: &str = "main";
+/// The prefix of the queues that are on all nodes with `min-in-sync = 1`, as under RabbitMQ's `ha-mode: all`.
+pub(super) const MIN_ONE: &str = "min-one";
 
 /// The nodes and their mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +102,10 @@ impl Topology {
             format!("mode = 'mirror'\nmirror = {{ {} }}", PLACEMENTS[1])
         };
         let _ = writeln!(file, "[[policy]]\nname = '{PROBE}'\npattern = '^{PROBE}'\npriority = 1\n{probe}");
+        if matches!(self, Self::ThreeNodes | Self::FiveNodes) {
+            let head = format!("[[policy]]\nname = '{MIN_ONE}'\npattern = '^{MIN_ONE}'\npriority = 1");
+            let _ = writeln!(file, "{head}\nmode = 'mirror'\nmirror = {{ replicas = 'all', min-in-sync = 1 }}");
+        }
         let mut add = |name: &str, target: &str, keys: &str| {
             let head =
                 format!("[[policy]]\nname = '{name}'\npattern = '^{name}$'\napply-to = '{target}'\npriority = 1");

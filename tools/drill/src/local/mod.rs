@@ -13,6 +13,7 @@ mod probes;
 mod processes;
 mod setup;
 mod slow_sync;
+mod starvation;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};

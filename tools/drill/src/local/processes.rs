@@ -109,7 +109,7 @@ impl Local {
 }
 
 /// The numbers of a process's stopped threads and of its other live ones.
-fn count_threads(pid: Pid) -> (usize, usize) {
+pub(super) fn count_threads(pid: Pid) -> (usize, usize) {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let stats = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok());
     let states: Vec<char> = stats.filter_map(|stat| process::state(&stat)).collect();

@@ -15,11 +15,16 @@ pub(in crate::chaos) const PROBE: &str = "probe";
 const SAMPLES: usize = 7;
 
 /// Publishes to [`PROBE`] and to a new queue until their median confirm times are below `limit`, and consumes from both.
-/// Returns the higher median, and the moment at which all this was done.
-pub(in crate::chaos) async fn probe(uri: Uri, limit: Duration) -> Result<(Duration, Instant), String> {
+/// Returns the higher median, and the moment at which all this was done. `timeout` defaults to that of one request.
+pub(in crate::chaos) async fn probe(
+    uri: Uri,
+    limit: Duration,
+    timeout: Option<Duration>,
+) -> Result<(Duration, Instant), String> {
+    let timeout = timeout.unwrap_or(OPTIONS.timeout);
     let mut stage = "connect".to_owned();
-    let result = tokio::time::timeout(OPTIONS.timeout, work(&uri, limit, &mut stage)).await;
-    let result = result.map_err(|_| format!("not done within {} s", OPTIONS.timeout.as_secs()));
+    let result = tokio::time::timeout(timeout, work(&uri, limit, &mut stage)).await;
+    let result = result.map_err(|_| format!("not done within {} s", timeout.as_secs()));
     result.and_then(|it| it.map_err(|error| error.to_string())).map_err(|error| format!("{stage}: {error}"))
 }
 
