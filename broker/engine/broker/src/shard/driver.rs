@@ -86,6 +86,8 @@ pub(super) struct Driver {
     connections: FxHashMap<u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>>,
     /// Whether a turn since the last tick has had events for more connections than one publisher and one consumer.
     has_many_clients: bool,
+    /// When the shard last received the allowance.
+    allowance_at: Moment,
     /// Requests for the status of queues, by number.
     queries: FxHashMap<u64, Query>,
     requests: u64,
@@ -117,6 +119,7 @@ impl Driver {
             dead_letters: FxHashMap::default(),
             connections: FxHashMap::default(),
             has_many_clients: false,
+            allowance_at: Moment(0),
             queries: FxHashMap::default(),
             requests: 0,
             inputs: Vec::new(),
@@ -146,11 +149,12 @@ impl Driver {
             let has_more_work = self.greet() | self.advance_queries() | self.shard.has_partition_requests();
             let is_idle = self.shard.needs_no_ticks_within(IDLE_TICK + TICK.as_micros() as u64);
             let ticks = if is_idle { &mut idle_ticks } else { &mut ticks };
+            let mut is_tick = false;
             tokio::select! {
                 biased;
                 _ = ticks.tick() => {
                     self.has_many_clients = false;
-                    self.inputs.push(Input::Tick);
+                    is_tick = true;
                 }
                 () = &mut timer, if armed_at.is_some() => armed_at = None,
                 count = mails.recv_many(&mut taken, MAX_MAIL_PER_TURN) => {
@@ -163,8 +167,12 @@ impl Driver {
             }
             // Tokio runs a woken task next, so every read of a socket would get its own turn, commit and write to each
             // peer. A lone client would gain nothing, and would wait while Tokio wakes another worker thread.
-            if !taken.is_empty() && (self.has_many_clients || self.shard.busy_queues() > 1) {
+            let gathers = !taken.is_empty() && (self.has_many_clients || self.shard.busy_queues() > 1);
+            if gathers {
                 after_ready_tasks().await;
+            }
+            // While turns take longer than the interval, a tick is always due, and nothing else would read the mailbox.
+            if gathers || is_tick {
                 let room = MAX_MAIL_PER_TURN - taken.len();
                 taken.extend(std::iter::from_fn(|| mails.try_recv().ok()).take(room));
             }
@@ -174,6 +182,10 @@ impl Driver {
                     return;
                 }
                 self.take(mail);
+            }
+            // The mail may have the answers whose timeouts the tick checks.
+            if is_tick {
+                self.inputs.push(Input::Tick);
             }
             self.turn();
         }
@@ -259,6 +271,11 @@ impl Driver {
             return;
         }
         let began = clock();
+        // Polled, because the first turn after a pause must know of it before any timeout is checked.
+        if Duration::from_micros(began.now.micros_since(self.allowance_at)) >= TICK {
+            self.allowance_at = began.now;
+            self.inputs.insert(0, Input::Allowance(self.catalog.allowance().as_micros() as u64));
+        }
         self.shard.turn(began, self.inputs.drain(..), &mut self.effects);
         self.checks.run(|| self.shard.check_invariants());
         // Check the lease at the last moment before anything is sent (§6.7): the turn may have

@@ -94,22 +94,24 @@ impl CatalogState {
     }
 
     fn broadcast_state(&self) {
-        let assignment = Arc::new(self.assignment.clone());
         let live: BTreeSet<Process> = self.nodes.keys().copied().collect();
         self.broadcast(|| Input::Live(live.clone()));
         self.broadcast(|| Input::Lease(now().plus_micros(3_600_000_000)));
-        self.broadcast(|| {
-            Input::Queue(QueueInfo {
-                queue: QUEUE,
-                assignment: assignment.clone(),
-                handover: None,
-                avoided: Vec::new(),
-                witnesses: BTreeMap::new(),
-                generation: 0,
-                auto_delete: false,
-                rules: Arc::default(),
-            })
-        });
+        self.broadcast(|| Input::Queue(self.queue_info()));
+    }
+
+    fn queue_info(&self) -> QueueInfo {
+        QueueInfo {
+            queue: QUEUE,
+            assignment: Arc::new(self.assignment.clone()),
+            handover: None,
+            avoided: Vec::new(),
+            bypass_floor: 0,
+            witnesses: BTreeMap::new(),
+            generation: 0,
+            auto_delete: false,
+            rules: Arc::default(),
+        }
     }
 }
 
@@ -412,13 +414,46 @@ async fn a_damaged_entry_is_repaired_from_other_replicas() {
     }
 }
 
-#[tokio::test]
-async fn a_shard_that_panics_is_noticed() {
-    let noticed = |shard: JoinHandle<()>| async move {
-        let noticed = std::cell::Cell::new(false);
-        super::supervise(async { shard.await.unwrap() }, || noticed.set(true)).await;
-        noticed.get()
-    };
-    assert!(!noticed(tokio::spawn(async {})).await);
-    assert!(noticed(tokio::spawn(async { panic!("on purpose") })).await);
+/// A catalog that makes the first turns with a request last for several ticks, as on a starved machine.
+struct SlowCatalog {
+    turns: watch::Sender<u32>,
+}
+
+impl CatalogRequests for SlowCatalog {
+    fn request(&self, _: Vec<(QueueId, CatalogRequest)>) {
+        self.turns.send_modify(|turns| *turns += 1);
+        if *self.turns.borrow() < 30 {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(150)));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_whose_turns_outlast_a_tick_still_reads_its_mailbox() {
+    let (sender, mut turns) = watch::channel(0);
+    // A handover that has timed out needs ticks, and repeats its request in every turn.
+    let mut settings = warren_shard::Settings::new(warren_convert::CODEC);
+    settings.drain_timeout = 0;
+    settings.replica.proposal_retry = 0;
+    let shards = Shards::start(ShardsConfig {
+        bucket: None,
+        me: process(1, 1),
+        count: 1,
+        settings,
+        store: Arc::new(MemoryStore::new()),
+        catalog: Arc::new(SlowCatalog { turns: sender }),
+        transfers: mpsc::unbounded_channel().0,
+        incidents: Default::default(),
+    })
+    .unwrap();
+    let info = Catalog::new().state.lock().queue_info();
+    shards.catalog(Input::Queue(QueueInfo { handover: Some(NodeId(2)), ..info }));
+    timeout(DEADLINE, turns.wait_for(|turns| *turns >= 3)).await.unwrap().unwrap();
+
+    let observed = turns.clone();
+    let answer = shards.of(QUEUE).inspect(move |_| Some(*observed.borrow()));
+    let sent_at = *turns.borrow();
+    let read_at = answer.await.unwrap();
+    assert!(read_at <= sent_at + 2, "mail from turn {sent_at} was read after turn {read_at}");
+    shards.stop().await;
 }

@@ -247,6 +247,7 @@ impl LocalQueue {
     /// Passes an event to the replica, if there is one.
     pub(crate) fn step(&mut self, event: Event, turn: &mut Turn<'_>) {
         if let Some(copy) = &mut self.copy {
+            copy.replica.set_allowance(turn.cluster.allowance);
             copy.replica.step(turn.cluster.clock(), event, turn.actions);
             self.run_actions(turn);
         }
@@ -390,11 +391,7 @@ impl LocalQueue {
     /// Keeps a message until the catalog has caught up here. Large ones are dropped beyond a limit:
     /// their senders repeat them when they get no answer.
     fn keep_early(&mut self, from: Process, message: QueueMessage, turn: &mut Turn<'_>) {
-        let bytes = match &message {
-            QueueMessage::Mirror(_) | QueueMessage::ToLeader(_, ToLeader::Publish { .. }) => size(&message),
-            // Bounded by what the sender's clients have unanswered.
-            _ => 0,
-        };
+        let bytes = droppable_size(&message);
         if self.early_bytes + bytes <= turn.cluster.settings.early_bytes {
             self.early_bytes += bytes;
             self.early.push_back((from, message));
@@ -412,7 +409,7 @@ impl LocalQueue {
     pub(crate) fn link_down(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         self.needs_pump = true;
         self.early.retain(|(from, _)| from.node != node);
-        self.early_bytes = self.early.iter().map(|(_, message)| size(message)).sum();
+        self.early_bytes = self.early.iter().map(|(_, message)| droppable_size(message)).sum();
         if self.attached.is_some_and(|(_, leader)| leader.node == node) {
             self.detach();
         }
@@ -504,6 +501,15 @@ pub(crate) fn needs_lease(message: &ToEntry) -> bool {
             | ToEntry::Purged { .. }
             | ToEntry::Counted { .. }
     )
+}
+
+/// The bytes that an early message counts towards the limit. Other requests are sent only once, so they must always fit.
+/// The unanswered requests of the sender's clients bound them.
+fn droppable_size(message: &QueueMessage) -> usize {
+    match message {
+        QueueMessage::Mirror(_) | QueueMessage::ToLeader(_, ToLeader::Publish { .. }) => size(message),
+        _ => 0,
+    }
 }
 
 /// The approximate memory that a message retains, in bytes.

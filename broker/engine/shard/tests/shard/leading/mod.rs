@@ -17,7 +17,7 @@ use warren_message::Message;
 use warren_queue::{FORMAT_3, Rules};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Boot, Epoch, Offset, Session, SessionKind, Version};
+use warren_replication::types::{Boot, Epoch, NodeId, Offset, Process, Session, SessionKind, Version};
 use warren_shard::Settings;
 use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, Refusal, ToChannel};
 
@@ -490,4 +490,19 @@ fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
     node.now = node.now.plus_micros(settings.session_linger);
     assert_eq!(send(&mut node, &[2]), 4);
     assert_eq!(node.shard.replica(QUEUE).unwrap().queue_state().sessions().origins().count(), 1);
+}
+
+/// Entry nodes repeat only publishes, so a consumer whose request was dropped would wait forever.
+#[test]
+fn a_consumer_of_a_future_epoch_is_kept_although_the_buffer_for_publishes_is_full() {
+    let mut node = Node::with(Settings { early_bytes: 0, ..crate::settings() });
+    let early =
+        |message| Input::Peer { from: PEER, messages: vec![(QUEUE, QueueMessage::ToLeader(Epoch(2), message))] };
+    let third = Process { node: NodeId(3), ..PEER };
+    let spec = Box::new(ConsumerSpec::new(ConsumerKey { process: PEER, ..key(1) }));
+    node.turn([early(ToLeader::Claim { node: PEER.node, consumers: vec![], held: vec![], declined: vec![] })]);
+    node.turn([Input::LinkUp(third), Input::LinkDown(third.node)]);
+    node.turn([early(ToLeader::Consume { spec }), elected(2)]);
+    node.sync();
+    assert_eq!(node.status().consumers, 1);
 }
