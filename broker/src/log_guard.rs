@@ -66,13 +66,14 @@ pub(crate) fn report_dropped(outputs: Vec<Usage>) -> io::Result<()> {
     let run = move || {
         loop {
             std::thread::sleep(PERIOD);
+            warren_tasks::injection::point("log-limit");
             let statements: HashMap<_, _> = outputs.iter().flat_map(Usage::reset).collect();
             for Statement { module, dropped, .. } in statements.into_values() {
                 warn!(module, dropped, "dropped log lines above the rate limit");
             }
         }
     };
-    std::thread::Builder::new().name("log-limit".to_owned()).spawn(run).map(drop)
+    warren_tasks::spawn_thread("log-limit", run).map(drop)
 }
 
 /// An output of the log.

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use chrono::{DateTime, Datelike, Local, NaiveDate, NaiveDateTime};
 use flate2::Compression;
@@ -69,7 +69,7 @@ impl Rotation {
                 }
             };
             // Without a thread, the archive stays uncompressed.
-            self.compression = thread::Builder::new().name("log-gzip".to_owned()).spawn(compress).ok();
+            self.compression = warren_tasks::spawn_thread("log-gzip", compress).ok();
         }
         Ok(())
     }

@@ -24,12 +24,14 @@ use chitchat::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use warren_catalog::balance::Weights;
 use warren_catalog::health::Report;
 use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
 
-use crate::config::{MembershipConfig, Timing};
+use crate::config::{MembershipConfig, TICK, Timing};
+use crate::delays::Delays;
 use crate::usage::Usage;
 use crate::watermarks::{Start, Watermark, Watermarks};
 use records::Records;
@@ -167,6 +169,7 @@ impl Gossip {
         remembered: &Watermarks,
         transport: &dyn Transport,
         protocol_version: ProtocolVersion,
+        delays: Arc<Delays>,
     ) -> anyhow::Result<Self> {
         let started = record.starts.last().map_or_else(crate::clock::system, |start| start.started);
         let chitchat = ChitchatConfig {
@@ -200,7 +203,7 @@ impl Gossip {
         };
         let (sender, roster) = watch::channel(Arc::new(Roster::from([(own.record.process(), own)])));
         let last_records = Arc::default();
-        tokio::spawn(track_roster(live, sender, Arc::clone(&last_records)));
+        warren_tasks::spawn("roster", track_roster(live, sender, Arc::clone(&last_records), delays));
         Ok(Self {
             handle,
             own: parking_lot::Mutex::new(record),
@@ -426,12 +429,15 @@ fn detector(timing: &Timing) -> FailureDetectorConfig {
     }
 }
 
-/// Keeps the roster in sync with chitchat's live nodes.
+/// Keeps the roster in sync with chitchat's live nodes. Chitchat's detector does not learn from long pauses, so a process
+/// that it has lost stays for the [allowance](crate::delays).
 async fn track_roster(
     mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>,
     sender: watch::Sender<Arc<Roster>>,
     last_records: Arc<LastRecords>,
+    delays: Arc<Delays>,
 ) {
+    let mut lost_at: BTreeMap<ChitchatId, Instant> = BTreeMap::new();
     let mut parsed: BTreeMap<ChitchatId, (u64, Option<Announcement>)> = BTreeMap::new();
     loop {
         // Some key changes in nearly every round, but rarely one that the roster uses. Parsing all links each time
@@ -451,7 +457,14 @@ async fn track_roster(
             };
             parsed.insert(id.clone(), known.unwrap_or_else(parse));
         }
-        has_changed |= !before.is_empty();
+        lost_at.retain(|id, _| before.contains_key(id));
+        for (id, known) in before {
+            if delays.has_passed(*lost_at.entry(id.clone()).or_insert_with(Instant::now)) {
+                has_changed = true;
+            } else {
+                parsed.insert(id, known);
+            }
+        }
         let present =
             parsed.values().filter_map(|(_, seen)| seen.as_ref()).filter(|seen| has_changed && !seen.record.leaving);
         let roster: Roster = present.map(|seen| (seen.record.process(), seen.clone())).collect();
@@ -464,8 +477,10 @@ async fn track_roster(
                 changed
             });
         }
-        if live.changed().await.is_err() || sender.is_closed() {
-            return;
+        tokio::select! {
+            changed = live.changed() => if changed.is_err() { return },
+            () = sender.closed() => return,
+            () = crate::clock::tick(TICK), if !lost_at.is_empty() => {}
         }
     }
 }

@@ -105,7 +105,7 @@ async fn await_liveness(core: &Core) {
     let mut live = core.liveness.live();
     let all = live.wait_for(|live| core.catalog.state().nodes().all(|node| live.contains(&node.process)));
     // A node that is still missing after the timeout is dead.
-    let _ = timeout(core.config.timing.detector(), all).await;
+    let _ = core.delays.timeout(core.config.timing.detector(), all).await;
 }
 
 /// Forms a cluster or joins one, depending on what gossip shows.
@@ -181,7 +181,7 @@ async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<JoinRep
         name: core.config.node_name.clone(),
         address: core.address.to_string(),
     };
-    match timeout(JOIN_TIMEOUT, client.join(request)).await {
+    match core.delays.timeout(JOIN_TIMEOUT, client.join(request)).await {
         Ok(Ok(reply)) => Ok(Ok(reply.into_inner())),
         Ok(Err(status)) => match Denied::from(status) {
             Denied::Refused(why) => Err(MembershipError::Refused(why)),
@@ -242,7 +242,7 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
         }
     }
     core.catalog.until_current().await;
-    tokio::spawn(cluster_time::run(core.clone()));
+    warren_tasks::spawn("cluster-time", cluster_time::run(core.clone()));
     rollback::forget_earlier_starts(core).await;
     Ok(())
 }

@@ -7,8 +7,14 @@ use warren_catalog::State;
 /// The number of queues from which a pass over all of them may take more than a millisecond.
 const MANY_QUEUES: usize = 1_000;
 
+/// The runtime serves no clients, so all of its tasks are supervised, including those that chitchat and tonic spawn.
 pub(crate) fn build() -> std::io::Result<Runtime> {
-    Builder::new_multi_thread().worker_threads(1).thread_name("membership").enable_all().build()
+    Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("membership")
+        .on_thread_start(|| warren_tasks::supervise_this_thread("membership"))
+        .enable_all()
+        .build()
 }
 
 /// Runs `work` while another thread continues with heartbeats, leases and gossip.

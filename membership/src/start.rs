@@ -13,7 +13,7 @@ use crate::config::MembershipConfig;
 use crate::core::{Core, Parts};
 use crate::gossip::transport::{PLAIN, Sealed};
 use crate::gossip::{Gossip, Record};
-use crate::lease::keeper;
+use crate::lease::{extension, keeper};
 use crate::peers::Peers;
 use crate::propose::{self, Proposal, QUEUE_CAPACITY, Write};
 use crate::raft::log::Log;
@@ -86,16 +86,17 @@ pub(crate) async fn run(
         return Err(MembershipError::Stopped);
     }
     vote(&core, prepared).await?;
-    tokio::spawn(controller::run(core.clone()));
-    tokio::spawn(health::run(core.clone()));
-    tokio::spawn(balancer::run(core.clone()));
-    tokio::spawn(keeper::report(core.clone()));
+    warren_tasks::spawn("controller", controller::run(core.clone()));
+    warren_tasks::spawn("health", health::run(core.clone()));
+    warren_tasks::spawn("balancer", balancer::run(core.clone()));
+    warren_tasks::spawn("lease-expiry", keeper::follow_extension(core.clone()));
+    warren_tasks::spawn("lease-report", keeper::report(core.clone()));
     tokio::select! {
         joined = join::join(&core, damaged) => joined?,
         gossip = rollback::detect_late(&core) => return rollback::reset_disk(&core, gossip, rollback::NEWER_STATE).await,
         reason = failed(&core) => return Err(MembershipError::Catalog(reason)),
     }
-    tokio::spawn(keeper::keep(core));
+    warren_tasks::spawn("lease", keeper::keep(core));
     Ok(())
 }
 
@@ -111,7 +112,9 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
         crate::runtime::unblocked(|| raft::watermarks::add_start(&core.database, start).map_err(|it| it.to_string()))
             .map_err(MembershipError::Catalog)?;
     let transport = Sealed { socket, trust: core.config.trust.clone(), exchanges: Arc::clone(&core.health.exchanges) };
-    let gossip = Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN).await;
+    let gossip =
+        Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN, core.delays.clone())
+            .await;
     // The port must close when gossip stops.
     drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;
@@ -128,20 +131,21 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     let server = tonic::transport::Server::builder()
         .add_service(Service::server(core.clone()))
         .serve_with_incoming(warren_trust::connections(listener, core.config.trust.clone()));
-    tokio::spawn(async move {
+    warren_tasks::spawn("catalog-server", async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "the catalog's listener failed");
         }
     });
-    tokio::spawn(propose::forward(core.clone(), proposals));
-    tokio::spawn(propose::write(core.clone(), writes));
-    tokio::spawn(crate::read_index::serve(core.clone()));
+    warren_tasks::spawn("proposals", propose::forward(core.clone(), proposals));
+    warren_tasks::spawn("catalog-writer", propose::write(core.clone(), writes));
+    warren_tasks::spawn("read-index", crate::read_index::serve(core.clone()));
     let seeking = core.clone();
-    tokio::spawn(async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
-    tokio::spawn(liveness::run(core.clone()));
-    tokio::spawn(rollback::exchange_watermarks(core.clone()));
-    tokio::spawn(raft::heartbeats::run(core.clone()));
-    tokio::spawn(elections::run(core.clone(), led));
+    warren_tasks::spawn("discovery", async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
+    warren_tasks::spawn("liveness", liveness::run(core.clone()));
+    warren_tasks::spawn("watermarks", rollback::exchange_watermarks(core.clone()));
+    warren_tasks::spawn("heartbeats", raft::heartbeats::run(core.clone()));
+    warren_tasks::spawn("lease-extension", extension::run(core.clone()));
+    warren_tasks::spawn("elections", elections::run(core.clone(), led));
     Ok(())
 }
 

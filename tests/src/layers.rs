@@ -39,7 +39,7 @@ impl Layer {
     fn of(directory: &str) -> Option<Self> {
         Some(match directory.split('/').collect::<Vec<_>>()[..] {
             ["proto", _] => Self::Codec,
-            ["security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config"] => {
+            ["security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config" | "tasks"] => {
                 Self::Foundation
             }
             ["client", ..] => Self::Client,

@@ -4,3 +4,6 @@
 #[allow(clippy::unwrap_used)]
 mod layers;
 pub mod processes;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod spawns;

@@ -41,6 +41,7 @@ pub(super) async fn assemble(
     config: Config,
     sockets: &Sockets,
     database: Arc<Database>,
+    incidents: Incidents,
     client_sockets: usize,
 ) -> Result<(Arc<Node>, Arc<Clients>, Channels), NodeError> {
     let Sockets { trust, peer, http, amqp, optional, https, additional, tokens, backends } = sockets;
@@ -56,7 +57,6 @@ pub(super) async fn assemble(
     let (transfers, moves) = mpsc::unbounded_channel();
     let (events, event_queue) = Events::new();
     let events = Arc::new(events);
-    let incidents = Incidents::load(&config.node.data);
     let shards = Shards::start(ShardsConfig {
         me: membership.process(),
         count: settings::shards(&config),

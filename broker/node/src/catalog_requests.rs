@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -15,7 +16,7 @@ use warren_broker::monitoring::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
 use warren_catalog::{Capability, Command, PartitionCommand};
 use warren_membership::Membership;
-use warren_replication::types::{Epoch, Process, QueueId};
+use warren_replication::types::{Assignment, Epoch, Process, QueueId};
 use warren_shard::step::CatalogRequest;
 
 use super::handle::propose;
@@ -108,13 +109,13 @@ impl Proposals {
                 continue;
             };
             let this = self.clone();
-            self.runtime.spawn(async move {
+            self.runtime.spawn(warren_tasks::inherited(async move {
                 if let Err(error) = propose(&this.membership, &this.events, events::BROKER, command).await {
                     debug!(queue = %subject.0, %error, "the catalog rejected a queue's request");
                 }
                 this.wanted.lock().answered(subject);
                 this.propose();
-            });
+            }));
         }
     }
 
@@ -122,15 +123,18 @@ impl Proposals {
         self.membership.live().borrow().iter().copied().collect()
     }
 
-    fn awaits_verdict(&self) -> bool {
-        self.membership.may_be_cut_off() && self.membership.state().supports(Capability::Impairments)
+    fn awaits_verdict(&self, assignment: &Assignment) -> bool {
+        self.membership.may_be_cut_off(&assignment.replicas)
+            && self.membership.state().supports(Capability::Impairments)
     }
 
     /// The command for a request; `None` if it must wait, or this node's catalog shows that it would be refused.
     fn command(&self, queue: QueueId, request: CatalogRequest) -> Option<Command> {
         Some(match request {
             // Mirrors that are missing because this node is cut off must stay in sync, so that they can take over (§6.13).
-            CatalogRequest::Isr { from, isr, .. } if !from.isr.is_subset(&isr) && self.awaits_verdict() => return None,
+            CatalogRequest::Isr { from, isr, .. } if !from.isr.is_subset(&isr) && self.awaits_verdict(&from) => {
+                return None;
+            }
             CatalogRequest::Isr { from, isr, trailing } => {
                 Command::ChangeIsr { queue, epoch: from.epoch, version: from.version, isr, trailing }
             }
@@ -177,6 +181,10 @@ impl Proposals {
 }
 
 impl CatalogRequests for Proposals {
+    fn allowance(&self) -> Duration {
+        self.membership.allowance()
+    }
+
     fn name(&self, queue: QueueId) -> String {
         let catalog = self.membership.state();
         catalog
@@ -196,7 +204,7 @@ impl CatalogRequests for Proposals {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_replication::types::{Assignment, Version};
+    use warren_replication::types::Version;
 
     use super::*;
 

@@ -81,6 +81,7 @@ impl CatalogEvents {
             assignment: Arc::clone(&record.assignment),
             handover: record.handover,
             avoided: state.avoided(record),
+            bypass_floor: state.bypass_floor(record),
             witnesses: record.witnesses.clone(),
             generation: record.generation,
             auto_delete: record.auto_delete,
@@ -126,6 +127,7 @@ impl Observer for CatalogEvents {
         for node in state.nodes() {
             self.shards.catalog(Input::Registered(node.process.node, node.process.boot));
         }
+        self.shards.catalog(Input::LeaseExtension(state.lease_extension()));
         self.lost_sites(state);
         self.passive.store(standby::is_passive(state), Relaxed);
         for (queue, _) in state.queues() {
@@ -153,6 +155,7 @@ impl Observer for CatalogEvents {
                     self.users.send_replace(());
                     self.lost_sites(state);
                 }
+                Change::LeaseExtension => self.shards.catalog(Input::LeaseExtension(state.lease_extension())),
                 Change::NodeForgotten(node) => self.shards.catalog(Input::Forgotten(*node)),
                 Change::Node(node, _, boot) => self.shards.catalog(Input::Registered(*node, *boot)),
                 _ => {}
@@ -166,7 +169,7 @@ pub(super) fn follow(membership: &Membership, mut resources: watch::Receiver<Res
     forward(membership.lease(), shards.clone(), |until| Input::Lease(*until));
     forward(membership.live(), shards.clone(), |live| Input::Live(live.clone()));
     let shards = shards.clone();
-    tokio::spawn(async move {
+    warren_tasks::spawn("disk-space", async move {
         // Retained replicas give way well before the alarm blocks publishers.
         let is_low = |resources: &Resources| resources.disk_free / 2 < resources.disk_free_limit;
         let mut was_low = false;
@@ -182,7 +185,7 @@ fn forward<T: Send + Sync + 'static>(
     shards: Shards,
     input: impl Fn(&T) -> Input + Send + 'static,
 ) {
-    tokio::spawn(async move {
+    warren_tasks::spawn("membership-events", async move {
         loop {
             let input = input(&from.borrow_and_update());
             shards.catalog(input);

@@ -229,6 +229,10 @@ impl Broker for Node {
         self.membership.expired_lease()
     }
 
+    fn allowance(&self) -> Duration {
+        self.membership.allowance()
+    }
+
     fn next_lease(&self) -> BoxFuture<'static, ()> {
         let mut lease = self.membership.lease();
         Box::pin(async move {
@@ -356,26 +360,21 @@ impl Cluster for Node {
     }
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {
-        // A lease that was asked for later than now counts only when all that is agreed on by now is
-        // applied here (§6.7).
-        let until = clock::now().plus_micros(self.config.cluster.lease.micros());
-        let mut lease = self.membership.lease();
-        Box::pin(async move {
-            // This fails only when the node stops.
-            let _ = lease.wait_for(|lease| *lease >= until).await;
-        })
+        Box::pin(self.membership.next_renewal())
     }
 
     fn stats(&self) -> NodeStats {
+        let lease_extension = Duration::from_micros(self.membership.state().lease_extension().awaited);
         let protocols = self.registry.counters();
         let counters: Counters = protocols.values().copied().sum();
-        let Report { sync, paths, .. } = self.membership.measurements();
+        let Report { sync, paths, scheduling, .. } = self.membership.measurements();
         let round_trip = |(node, path)| match path {
             Path::RoundTrip(micros) => Some((node_name(&self.membership.state(), node), Duration::from_micros(micros))),
             _ => None,
         };
         NodeStats {
             sync: sync.map(Duration::from_micros),
+            scheduling_delay: Duration::from_micros(scheduling.recurring),
             round_trips: paths.into_iter().filter_map(round_trip).collect(),
             connections: self.registry.connections() as u64,
             max_connections: self.max_connections as u64,
@@ -383,6 +382,7 @@ impl Cluster for Node {
             consumers: counters.open_consumers(),
             counters,
             protocols,
+            lease_extension,
             lease_left: self.membership.lease().borrow().micros_since(clock::now()),
             links_up: self.linked().len() as u64,
             commits: self.shards.commit_stats(),
@@ -456,7 +456,7 @@ impl QueueStore for Node {
                 .collect::<Vec<_>>()
         };
         let (database, shards) = (Arc::clone(&self.database), self.shards.clone());
-        tokio::task::spawn_blocking(move || {
+        warren_tasks::spawn_blocking(move || {
             backup::read(&database, &shards, &wanted, hold, |chunks| to.blocking_send(chunks).is_ok());
         });
         chunks

@@ -1,5 +1,6 @@
 //! Stores the node's incidents, and derives the `incidents` alarm from them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -7,6 +8,8 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 use warren_broker::monitoring::incidents::{IncidentKind, Incidents};
 use warren_membership::Membership;
+
+use crate::supervisor::Supervisor;
 
 /// The minimum time between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -22,16 +25,18 @@ pub(super) fn alarm(incidents: &Incidents) -> Option<String> {
 }
 
 /// Follows the incidents until the task is dropped.
-pub(super) async fn watch(incidents: Incidents, membership: Membership, raised: watch::Sender<Option<String>>) {
+pub(super) async fn watch(supervisor: Arc<Supervisor>, membership: Membership, raised: watch::Sender<Option<String>>) {
+    let incidents = supervisor.incidents();
     let mut is_failing = false;
     loop {
+        supervisor.report_abandoned();
         incidents.resolve_names(|id| membership.state().queue(id).map(|it| (it.vhost.clone(), it.name.clone())));
-        let (text, saving) = (alarm(&incidents), incidents.clone());
+        let (text, saving) = (alarm(incidents), incidents.clone());
         // A stalled disk must not hide a new incident.
         if text.is_some() {
             raised.send_replace(text.clone());
         }
-        if let Ok(saved) = tokio::task::spawn_blocking(move || saving.save()).await {
+        if let Ok(saved) = warren_tasks::spawn_blocking(move || saving.save()).await {
             if let (Err(error), false) = (&saved, is_failing) {
                 warn!(%error, "cannot store the node's incidents; retrying");
             }

@@ -12,6 +12,7 @@
 //! - `alarms.rs` watches memory and disk, `lag.rs` backups at `max-lag`, `file_limit.rs` the number of
 //!   open files, and `incidents.rs` the unacknowledged incidents
 //! - `protocols.rs` binds the optional protocols and creates handlers; `listeners.rs` opens and closes all of them
+//! - `supervisor.rs` restarts the node after a panic
 //! - `runtime.rs` applies the settings that the local operator changes
 //! - `lifecycle/` stops, starts, resets and joins the node for `rabbitmqctl`
 //! - `readiness.rs` decides whether a node without a majority reports ready
@@ -43,6 +44,7 @@ mod serve;
 mod services;
 mod settings;
 mod sockets;
+mod supervisor;
 mod tasks;
 mod usage;
 
@@ -152,9 +154,8 @@ pub fn run(
 ) -> Boxed<Result<lifecycle::Next, NodeError>> {
     // An `async fn` is compiled in the crate that awaits it. The box keeps the node's tasks out of the command line's crate.
     let origins = config.origins.clone();
-    Box::pin(
-        async move { lifecycle::run(config, log, on_serving, stop).await.map_err(|error| error.located(&origins)) },
-    )
+    let node = warren_tasks::supervised("node", lifecycle::run(config, log, on_serving, stop));
+    Box::pin(async move { node.await.map_err(|error| error.located(&origins)) })
 }
 
 type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T>>>;

@@ -116,7 +116,7 @@ impl Handlers {
 
     fn start_kafka(&self) -> Arc<warren_kafka_server::Server> {
         let server = warren_kafka_server::Server::new(Arc::clone(&self.clients), &self.config);
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(server.coordinate()));
+        warren_tasks::spawn("kafka-coordinator", self.stop.clone().run_until_cancelled_owned(server.coordinate()));
         server
     }
 }

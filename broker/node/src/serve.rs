@@ -38,6 +38,7 @@ use crate::listeners::Listeners;
 use crate::protocols::Handlers;
 use crate::runtime::Runtime;
 use crate::sockets::Sockets;
+use crate::supervisor::{Phase, Supervisor};
 use crate::tasks::Tasks;
 use crate::{
     Boxed, LogLines, NodeError, alarms, archive_alarm, clients, data_directory, file_limit, first_start, incidents,
@@ -60,21 +61,29 @@ pub(super) async fn serve(
     mut stop: Boxed<()>,
 ) -> Result<(), NodeError> {
     storage::check(&config.node.data)?;
+    let supervisor = Supervisor::install(&config.node.data);
+    tokio::select! {
+        () = supervisor.pause() => {}
+        _ = &mut stop => return Ok(()),
+    }
     let sockets = Sockets::bind(&config)?;
 
     // Opening the data directory may take a while, and monitoring needs to know that the process is alive.
     let early = TcpListener::from_std(sockets.http.as_fd().try_clone_to_owned()?.into())?;
     let (waits, waits_for) = watch::channel(None);
-    let starting =
-        tokio::spawn(warren_http_server::starting(config.node.name.clone(), waits_for, early, sockets.https.clone()));
+    let starting = warren_tasks::spawn(
+        "http-starting",
+        warren_http_server::starting(config.node.name.clone(), waits_for, early, sockets.https.clone()),
+    );
     let shares = Shares::of(descriptors::limit());
     let database = tokio::select! {
         opened = data_directory::open(&config, shares.store, &waits) => opened?,
         _ = &mut stop => return Ok(()),
     };
-    let (node, clients, channels) = assemble(config, &sockets, database, shares.clients).await?;
+    let incidents = supervisor.incidents().clone();
+    let (node, clients, channels) = assemble(config, &sockets, database, incidents, shares.clients).await?;
     let (config, membership) = (&node.config, &node.membership);
-    let running = Running::new(Arc::clone(&node), clients, &sockets);
+    let running = Running::new(Arc::clone(&node), clients, &sockets, supervisor);
     let Sockets { peer, http, amqp, optional, https, additional, .. } = sockets;
     let listeners = Arc::new(Listeners::new(amqp, optional, running.handlers(), membership.clone(), channels.listed));
 
@@ -86,22 +95,22 @@ pub(super) async fn serve(
         let (listeners, log) = (Arc::clone(&listeners), Arc::clone(&log.control));
         control.attach(&api, Arc::new(Runtime::new(Arc::clone(&node), listeners, log, set_thresholds)));
     }
-    running.tasks.spawn(readiness::watch(Arc::clone(&node)));
-    running.tasks.until_failure(api.clone().serve(http, additional, shares.http, https));
+    running.tasks.spawn("readiness", readiness::watch(Arc::clone(&node)));
+    running.tasks.until_failure("http", api.clone().serve(http, additional, shares.http, https));
 
     let (users, users_changed) = watch::channel(());
     let peers = tokio::select! {
         joined = running.join_cluster(users) => joined?,
         _ = &mut stop => return Ok(()),
     };
-    let peer_server = tokio::spawn(peers.clone().serve(peer, api.for_nodes()));
+    let peer_server = warren_tasks::spawn("peer-server", peers.clone().serve(peer, api.for_nodes()));
     peers.dial(membership.peers());
     // This is the only place that sets it.
     let _ = node.links.set(peers.clone());
 
     running.start_mover(channels.moves);
-    running.tasks.spawn(warren_broker::monitoring::events::publish(channels.events, node.clone()));
-    running.tasks.spawn(log::publish(log, Arc::clone(&node.events), config.node.name.clone()));
+    running.tasks.spawn("event-publisher", warren_broker::monitoring::events::publish(channels.events, node.clone()));
+    running.tasks.spawn("log-publisher", log::publish(log, Arc::clone(&node.events), config.node.name.clone()));
     tokio::select! {
         // A node that has nothing to create proceeds to the orderly shutdown below.
         biased;
@@ -127,6 +136,7 @@ pub(super) async fn serve(
 
 /// The state that the steps of [`serve`] share. Dropping it aborts the background tasks.
 struct Running {
+    supervisor: Arc<Supervisor>,
     tasks: Tasks,
     node: Arc<Node>,
     clients: Arc<Clients>,
@@ -148,24 +158,28 @@ type Alarm = (watch::Sender<Option<String>>, watch::Receiver<Option<String>>);
 
 impl Running {
     /// Also starts the tasks that need no cluster: they watch incidents, and reload certificates and keys.
-    fn new(node: Arc<Node>, clients: Arc<Clients>, sockets: &Sockets) -> Self {
+    fn new(node: Arc<Node>, clients: Arc<Clients>, sockets: &Sockets, supervisor: Arc<Supervisor>) -> Self {
         let amqp = AmqpServer::handler(&node.registry, settings::amqp(&node.config));
         let amqp = Amqp10Server::handler(&node.registry, settings::amqp10(&node.config), amqp);
         let tasks = Tasks::default();
         let incident_alarm = watch::channel(incidents::alarm(&node.incidents));
-        tasks.spawn(incidents::watch(node.incidents.clone(), node.membership.clone(), incident_alarm.0.clone()));
+        tasks.spawn(
+            "incidents",
+            incidents::watch(Arc::clone(&supervisor), node.membership.clone(), incident_alarm.0.clone()),
+        );
         if let Some(https) = sockets.https.clone() {
-            tasks.spawn(async move { https.server.follow().await });
+            tasks.spawn("certificates", async move { https.server.follow().await });
         }
         if let Some((_, server)) = &sockets.additional.secured_metrics {
             let server = Arc::clone(server);
-            tasks.spawn(async move { server.follow().await });
+            tasks.spawn("certificates", async move { server.follow().await });
         }
         if let Some(tokens) = sockets.tokens.clone() {
-            tasks.spawn(async move { tokens.follow().await });
+            tasks.spawn("oauth-keys", async move { tokens.follow().await });
         }
         Self {
             mqtt: services::mqtt(&node, Arc::clone(&clients)),
+            supervisor,
             tasks,
             node,
             clients,
@@ -194,7 +208,10 @@ impl Running {
     fn create_api(&self, has_metrics_listener: bool) -> Server {
         let Self { node, clients, mqtt, standby_alarm: (stall, _), tasks, .. } = self;
         let services = services::start(node, Arc::clone(clients), mqtt.clone(), stall.clone(), tasks);
-        tasks.spawn(archive_alarm::watch(Arc::clone(node), services.backups.clone(), self.archive_alarm.0.clone()));
+        tasks.spawn(
+            "archive-alarm",
+            archive_alarm::watch(Arc::clone(node), services.backups.clone(), self.archive_alarm.0.clone()),
+        );
         Server::new(services, settings::http(&node.config, &node.database, has_metrics_listener), self.trust.clone())
     }
 
@@ -217,7 +234,7 @@ impl Running {
         }
         joined?;
         let cluster = membership.cluster().ok_or(MembershipError::Stopped)?;
-        self.tasks.spawn(lifecycle::remember_peers(Arc::clone(&self.node)));
+        self.tasks.spawn("peer-record", lifecycle::remember_peers(Arc::clone(&self.node)));
         events::follow(membership, resources.clone(), shards);
 
         let link_config = LinkConfig { trust: self.trust.clone(), ..LinkConfig::new(membership.process(), cluster) };
@@ -233,7 +250,7 @@ impl Running {
         let (me, shards) = (node.membership.process(), node.shards.clone());
         let max_properties_size = clients.settings().max_properties_size;
         let report = Box::new(move |reports| shards.transferred(reports));
-        tasks.spawn(transfer::run(moves, me, node.routes.clone(), node.clone(), max_properties_size, report));
+        tasks.spawn("mover", transfer::run(moves, me, node.routes.clone(), node.clone(), max_properties_size, report));
     }
 
     fn watch_alarms(
@@ -244,22 +261,25 @@ impl Running {
     ) {
         let Node { config, membership, shards, policy_file, .. } = &*self.node;
         let (lag, lagging) = watch::channel(None);
-        self.tasks.spawn(lag::watch(membership.clone(), shards.clone(), lag));
+        self.tasks.spawn("lag-alarm", lag::watch(membership.clone(), shards.clone(), lag));
         let unguarded = alarms::unguarded(config, &self.trust);
-        self.tasks.spawn(self.trust.clone().follow());
+        self.tasks.spawn("cluster-secret", self.trust.clone().follow());
         let [incidents, standby, archive, files] =
             [&self.incident_alarm, &self.standby_alarm, &self.archive_alarm, &self.file_alarm]
                 .map(|(_, text)| text.clone());
         let others =
             [incidents, standby, archive, lagging, policy_file.clone(), files, unguarded, membership.clock_alarm()];
         let data = config.node.data.clone();
-        self.tasks.spawn(alarms::watch(membership.clone(), thresholds, data, others, blocked, measured));
+        self.tasks.spawn("alarms", alarms::watch(membership.clone(), thresholds, data, others, blocked, measured));
     }
 
     async fn watch_policy_file(&self, file: PathBuf, problem: watch::Sender<Option<String>>) {
         let Self { node, tasks, .. } = self;
         let mut checked = node.policy_file.clone();
-        tasks.until_failure(warren_policy_file::watch(node.clone(), file, node.config.node.data.clone(), problem));
+        tasks.until_failure(
+            "policy-file",
+            warren_policy_file::watch(node.clone(), file, node.config.node.data.clone(), problem),
+        );
         // The first client should find its policies in effect. If applying them has to wait for
         // the catalog, clients are let in all the same.
         let _ = tokio::time::timeout(POLICY_FILE_TIMEOUT, checked.changed()).await;
@@ -269,28 +289,36 @@ impl Running {
     fn start_services(&self, users_changed: watch::Receiver<()>) -> [JoinHandle<()>; 2] {
         let Self { tasks, node, clients, amqp, mqtt, closing, links_stop, file_alarm: (short_of_files, _), .. } = self;
         let Node { config, membership, shards, .. } = &**node;
-        tasks.spawn(file_limit::watch(config.clone(), Arc::clone(clients), short_of_files.clone()));
-        tasks.spawn(clients::report_load(Arc::clone(node)));
-        tasks.spawn(usage::report(Arc::clone(node)));
-        tasks.spawn(clients::evict(Arc::clone(node), users_changed));
-        tasks.spawn(mqtt.clone().run());
-        tasks.spawn(node.archiver.clone().run(shards.clone(), membership.clone()));
+        tasks.spawn("file-limit", file_limit::watch(config.clone(), Arc::clone(clients), short_of_files.clone()));
+        tasks.spawn("load-report", clients::report_load(Arc::clone(node)));
+        tasks.spawn("usage-report", usage::report(Arc::clone(node)));
+        tasks.spawn("eviction", clients::evict(Arc::clone(node), users_changed));
+        tasks.spawn("mqtt-state", mqtt.clone().run());
+        tasks.spawn("archiver", node.archiver.clone().run(shards.clone(), membership.clone()));
         let local =
             clients::LocalBroker { clients: Arc::clone(clients), amqp: Arc::clone(amqp), stop: closing.clone() };
         let connector = warren_links::Connector::of(Arc::new(local));
-        let link_supervisor = tokio::spawn(warren_links::supervise(
-            Arc::clone(&node.remote),
-            membership.clone(),
-            warren_links::Cluster { name: config.cluster.name.clone(), mqtt_exchange: config.mqtt.exchange.clone() },
-            node.backends.clone(),
-            connector.clone(),
-            shards.clone(),
-            links_stop.clone(),
-        ));
+        let link_supervisor = warren_tasks::spawn(
+            "links",
+            warren_links::supervise(
+                Arc::clone(&node.remote),
+                membership.clone(),
+                warren_links::Cluster {
+                    name: config.cluster.name.clone(),
+                    mqtt_exchange: config.mqtt.exchange.clone(),
+                },
+                node.backends.clone(),
+                connector.clone(),
+                shards.clone(),
+                links_stop.clone(),
+            ),
+        );
         let (alarm, registry) = (node.blocked(), Arc::clone(&node.registry));
         let is_blocked = Arc::new(move |vhost: &str| alarm.borrow().is_some() || registry.quotas().is_exhausted(vhost));
-        let prepared =
-            tokio::spawn(warren_prepared::supervise(membership.clone(), connector, is_blocked, links_stop.clone()));
+        let prepared = warren_tasks::spawn(
+            "prepared",
+            warren_prepared::supervise(membership.clone(), connector, is_blocked, links_stop.clone()),
+        );
         [link_supervisor, prepared]
     }
 
@@ -299,9 +327,9 @@ impl Running {
         listeners.start().await;
         *node.stage.lock() = Stage::Serving;
         if let Some(scrubber) = node.scrubber.clone() {
-            tasks.spawn(scrubber.run(node.shards.clone()));
+            tasks.spawn("scrubber", scrubber.run(node.shards.clone()));
         }
-        tasks.spawn(outage::watch(Arc::clone(node), Arc::clone(clients)));
+        tasks.spawn("outage", outage::watch(Arc::clone(node), Arc::clone(clients)));
         if invariant_checks::is_enabled() {
             info!("{} is set: the node checks all invariants", invariant_checks::VARIABLE);
         }
@@ -340,6 +368,7 @@ impl Running {
         let Node { config, database, membership, shards, incidents, stage, .. } = &*self.node;
         info!("shutting down: transferring queue leadership, then closing client connections");
         *stage.lock() = Stage::Stopping;
+        self.supervisor.enter(Phase::Stopping);
         if is_healthy {
             let left = membership.stop_leading(config.node.stop_wait.get()).await;
             if left != Led::default() {
@@ -363,6 +392,7 @@ impl Running {
         membership.give_up_lease();
         shards.catalog(Input::Lease(Moment(0)));
         shards.statuses().await;
+        self.supervisor.enter(Phase::Ended);
         if is_healthy && tokio::time::timeout(HANDOVER_TIMEOUT, membership.shutdown()).await.is_err() {
             error!("queue leadership was not transferred in time; the other nodes will elect new leaders");
         }

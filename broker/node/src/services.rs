@@ -35,7 +35,7 @@ pub(super) fn start(
 ) -> Services {
     let shards = Arc::new(node.shards.clone());
     let points = RestorePoints::new(node.clone(), node.membership.clone(), node.archiver.clone());
-    tasks.spawn({
+    tasks.spawn("restore-points", {
         let (points, node) = (points.clone(), Arc::clone(node));
         async move { points.run(&node.shards, &node.config.node.data).await }
     });
@@ -45,11 +45,11 @@ pub(super) fn start(
             .with_archiver(node.archiver.clone()),
     );
     let standby = Standby::new(node.clone(), shards.clone(), node.clone());
-    tasks.spawn({
+    tasks.spawn("metrics", {
         let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
         async move { metrics.run(&membership).await }
     });
-    tasks.spawn({
+    tasks.spawn("standby", {
         let standby = standby.clone();
         async move { tokio::join!(standby.run(), standby.watch_for_stalls(stall)).0 }
     });

@@ -207,6 +207,7 @@ impl Socket for SealedSocket {
     }
 
     async fn recv(&mut self) -> Outcome<RecvOutcome> {
+        warren_tasks::injection::point("gossip");
         loop {
             let (from, until) = match self.decoding {
                 Some(decoding) => decoding,

@@ -1,11 +1,13 @@
-//! Measures this node's disk and connections, gossips the results, and runs the health model on the reports of all nodes
-//! (§6.13). The model itself is [`warren_catalog::health`].
+//! Measures this node's disk, connections and scheduling delay, gossips the results, and runs the health model
+//! on the reports of all nodes (§6.13). The model itself is [`warren_catalog::health`].
 
 mod alarms;
 mod disk;
 mod gauge;
 pub(crate) mod loss;
 mod paths;
+mod scheduling;
+mod staleness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +15,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use warren_catalog::health::{Assessment, MAX_LEASE_GAP, Monitor, Path, Report};
+use warren_catalog::health::{
+    Assessment, MAX_LEASE_GAP, Monitor, Path, Report, SchedulingDelay, explained_observations,
+};
 use warren_replication::types::{NodeId, Process};
 
 use crate::clock;
@@ -22,13 +26,17 @@ use crate::gossip::Gossip;
 use gauge::Gauge;
 use loss::Exchanges;
 use paths::Paths;
+use scheduling::{Delays, RunQueue};
+use staleness::Staleness;
 
 const PERIOD: Duration = Duration::from_micros(Monitor::PERIOD);
 /// A latency is gossiped again when it has changed by this many microseconds, and by an eighth.
 const NOTABLE_CHANGE: u64 = 5_000;
 /// A node that answers requests is reported as missing from gossip after this many observations.
-const UNHEARD_AFTER: u32 = 7;
-/// How long the cluster may take to find that a node is cut off.
+const UNHEARD_AFTER: u64 = 7;
+/// The most microseconds of a peer's scheduling delay to allow for. Its last report may follow a single long pause.
+const MAX_PEER_DELAY: u64 = 5_000_000;
+/// How long the cluster may take to find that a node is cut off, unless scheduling delays postpone that.
 const VERDICT_WITHIN: Duration = Duration::from_secs(5);
 
 /// This node's measurements and conclusions.
@@ -40,6 +48,8 @@ pub(crate) struct Health {
     latest: Mutex<Arc<Observation>>,
     /// Since when this node's replication links have reached no majority of the live nodes.
     in_minority_since: Mutex<Option<Instant>>,
+    /// Since when they have not reached each of these live nodes.
+    unreached_since: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 /// The result of one observation.
@@ -49,7 +59,12 @@ pub(crate) struct Observation {
     /// The reports of the live processes, including this one.
     pub(crate) reports: BTreeMap<Process, Report>,
     /// The nodes that answer requests but are missing from gossip, each with the number of such observations.
-    unheard: BTreeMap<NodeId, u32>,
+    unheard: BTreeMap<NodeId, u64>,
+    /// The longest scheduling delay of this node, in microseconds.
+    own_delay: u64,
+    /// The same for each other node, from its last report, and at most [`MAX_PEER_DELAY`]. Gossip may lose a node because
+    /// of that very delay.
+    peer_delays: BTreeMap<NodeId, u64>,
 }
 
 /// What the live nodes know about the membership port of a node that is missing from gossip.
@@ -76,7 +91,18 @@ impl Observation {
     }
 
     pub(crate) fn unheard(&self) -> impl Iterator<Item = NodeId> {
-        self.unheard.iter().filter(|(_, count)| **count >= UNHEARD_AFTER).map(|(node, _)| *node)
+        let needed = |node: NodeId| UNHEARD_AFTER + explained_observations(self.delay_with(node));
+        self.unheard.iter().filter(move |(node, count)| **count >= needed(**node)).map(|(node, _)| *node)
+    }
+
+    /// The scheduling delay of both ends of an exchange with this peer, in microseconds.
+    fn delay_with(&self, peer: NodeId) -> u64 {
+        self.own_delay.saturating_add(self.peer_delays.get(&peer).copied().unwrap_or(0))
+    }
+
+    /// The highest such delay with any live node.
+    fn longest_delay(&self) -> u64 {
+        self.reports.keys().map(|process| self.delay_with(process.node)).max().unwrap_or(0)
     }
 }
 
@@ -102,11 +128,26 @@ impl Core {
         let reached = live.iter().filter(|process| is_reached(&process.node)).count();
         let mut since = self.health.in_minority_since.lock();
         *since = (reached * 2 <= live.len()).then(|| since.unwrap_or_else(Instant::now));
+        let mut unreached_since = self.health.unreached_since.lock();
+        let unreached = live.iter().map(|process| process.node).filter(|node| !is_reached(node));
+        *unreached_since =
+            unreached.map(|node| (node, unreached_since.get(&node).copied().unwrap_or_else(Instant::now))).collect();
+    }
+
+    /// Since when this node has been cut from more than half of these nodes, although they are live.
+    fn outnumbered_since(&self, nodes: &[NodeId]) -> Option<Instant> {
+        let unreached_since = self.health.unreached_since.lock();
+        let mut times: Vec<Instant> = nodes.iter().filter_map(|node| unreached_since.get(node)).copied().collect();
+        times.sort_unstable();
+        times.get(nodes.len() / 2).copied()
     }
 
     /// See [`crate::Membership::may_be_cut_off`].
-    pub(crate) fn may_be_cut_off(&self) -> bool {
-        self.health.in_minority_since.lock().is_some_and(|since| since.elapsed() < VERDICT_WITHIN)
+    pub(crate) fn may_be_cut_off(&self, replicas: &[NodeId]) -> bool {
+        let in_minority_since = *self.health.in_minority_since.lock();
+        let Some(since) = in_minority_since.max(self.outnumbered_since(replicas)) else { return false };
+        let postponed_by = explained_observations(self.health.latest().longest_delay()) * Monitor::PERIOD;
+        since.elapsed() < VERDICT_WITHIN + Duration::from_micros(postponed_by)
     }
 
     /// See [`crate::Membership::may_serve_elsewhere`].
@@ -123,25 +164,43 @@ impl Core {
 /// Observes until membership stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let Some(gossip) = core.gossip() else { return };
-    tokio::spawn(disk::probe(core.clone()));
-    tokio::spawn(paths::probe_all(core.clone()));
+    warren_tasks::spawn("disk-probe", disk::probe(core.clone()));
+    warren_tasks::spawn("path-probes", paths::probe_all(core.clone()));
     let (mut monitor, mut published) = (Monitor::default(), Report::default());
+    let mut run_queue = RunQueue::default();
+    let mut delays = Delays::default();
+    let mut staleness = Staleness::default();
+    let mut due = clock::tick(PERIOD).deadline();
     loop {
-        clock::tick(PERIOD).await;
-        let (own, before) = (measure(&core, gossip), core.health.latest());
+        tokio::time::sleep_until(due).await;
+        let scheduling = delays.sample(run_queue.take_wait().max(due.elapsed()));
+        // Set now, so that a pause during the observation makes the next one late.
+        due = clock::tick(PERIOD).deadline();
+        let (own, before) = (measure(&core, gossip, scheduling), core.health.latest());
         if is_news(&own, &published) {
             gossip.set_report(&own).await;
             published.clone_from(&own);
         }
+        let live = core.liveness.live_list();
+        staleness.observe(gossip.heartbeats(&live).await);
         let roster = gossip.roster().borrow().clone();
         let answering = own.paths.iter().filter(|(_, path)| path.is_answered()).map(|(node, _)| *node);
         let unheard = answering.filter(|node| roster.keys().all(|process| process.node != *node));
         let unheard =
             unheard.map(|node| (node, before.unheard.get(&node).map_or(1, |it| it.saturating_add(1)))).collect();
-        let of = |process: Process| Some((process, roster.get(&process)?.report.clone()));
-        let mut reports: BTreeMap<Process, Report> = core.liveness.live_list().into_iter().filter_map(of).collect();
+        let of = |process: Process| {
+            let overdue = clock::micros(staleness.of(&process).saturating_sub(core.config.timing.gossip * 2));
+            Some((process, Report { overdue, ..roster.get(&process)?.report.clone() }))
+        };
+        let mut reports: BTreeMap<Process, Report> = live.into_iter().filter_map(of).collect();
+        let mut peer_delays = before.peer_delays.clone();
+        peer_delays.extend(
+            reports.iter().map(|(process, report)| (process.node, report.scheduling.longest.min(MAX_PEER_DELAY))),
+        );
+        peer_delays.retain(|node, _| *node != core.node() && core.catalog.state().node(*node).is_some());
         reports.insert(core.process, own);
-        let now = Arc::new(Observation { assessment: monitor.observe(&reports), reports, unheard });
+        let assessment = monitor.observe(&reports);
+        let now = Arc::new(Observation { assessment, reports, unheard, own_delay: scheduling.longest, peer_delays });
         *core.health.latest.lock() = Arc::clone(&now);
         core.review_links();
         if (&now.assessment.impaired, &now.assessment.apart) != (&before.assessment.impaired, &before.assessment.apart)
@@ -152,7 +211,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-fn measure(core: &Core, gossip: &Gossip) -> Report {
+fn measure(core: &Core, gossip: &Gossip, scheduling: SchedulingDelay) -> Report {
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
     let roster = gossip.roster().borrow().clone();
     let addresses = roster.iter().filter(|(process, _)| live.contains(process));
@@ -169,6 +228,8 @@ fn measure(core: &Core, gossip: &Gossip) -> Report {
         tolerance: clock::micros(core.config.timing.tolerance),
         lease_gap: if *core.lease_released.borrow() { 0 } else { expired_for.div_ceil(1_000_000).min(MAX_LEASE_GAP) },
         has_gossip_backlog: core.health.exchanges.has_backlog(),
+        scheduling,
+        overdue: 0,
         paths,
         links: core.links.lock().clone(),
     }
@@ -184,5 +245,7 @@ fn is_news(own: &Report, published: &Report) -> bool {
     own.sync.zip(published.sync).map_or(own.sync != published.sync, |(one, other)| differs(one, other))
         || (own.tolerance, own.lease_gap, own.has_gossip_backlog, own.paths.len())
             != (published.tolerance, published.lease_gap, published.has_gossip_backlog, published.paths.len())
+        || differs(own.scheduling.longest, published.scheduling.longest)
+        || differs(own.scheduling.recurring, published.scheduling.recurring)
         || own.paths.iter().any(has_changed)
 }

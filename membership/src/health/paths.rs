@@ -25,6 +25,8 @@ const INTERVAL: Duration = Duration::from_millis(400);
 const NODES_PER_INTERVAL: u32 = 6;
 /// The shortest timeout of a probe. A longer lease raises it.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The most that the scheduling delay of both ends adds to the timeout.
+const MAX_EXTENSION: Duration = Duration::from_secs(10);
 /// The body of a probe. It fills a packet of a typical network.
 static LARGE: [u8; 1_500] = [0; 1_500];
 
@@ -56,7 +58,9 @@ pub(super) async fn probe_all(core: Arc<Core>) {
             core.health.paths.0.lock().remove(&node);
         }
         for node in nodes {
-            tasks.entry(node).or_insert_with(|| tokio::spawn(follow(core.clone(), node)).abort_handle());
+            tasks
+                .entry(node)
+                .or_insert_with(|| warren_tasks::spawn("path-probe", follow(core.clone(), node)).abort_handle());
         }
         if peers.changed().await.is_err() {
             return;
@@ -102,7 +106,9 @@ async fn time_until_failure(core: &Core, client: &mut Client, node: NodeId) -> P
 
 async fn echo(core: &Core, client: &mut Client, node: NodeId, body: &'static [u8]) -> Result<(), Path> {
     let request = Payload { header: Some(core.peers.header(node)), body: body.into(), ..Payload::default() };
-    match timeout(TIMEOUT.max(core.config.timing.lease), client.echo(request)).await {
+    // A request on a new connection takes two round trips.
+    let extension = MAX_EXTENSION.min(Duration::from_micros(core.health.latest().delay_with(node)) * 2);
+    match timeout(TIMEOUT.max(core.config.timing.lease) + extension, client.echo(request)).await {
         Ok(Ok(_)) => Ok(()),
         // Releases up to 0.4.0 answer like this.
         Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),

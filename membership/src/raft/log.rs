@@ -233,6 +233,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        warren_tasks::injection::point("raft-core");
         let mut rows = Vec::new();
         for entry in entries {
             rows.push((entry.get_log_id().index.to_be_bytes(), encode(&entry)?));

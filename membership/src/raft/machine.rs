@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
+use warren_replication::lease::LeaseExtension;
 use warren_replication::types::Process;
 
 use super::history::History;
@@ -35,6 +36,7 @@ pub(crate) struct Catalog {
     is_current: watch::Sender<bool>,
     applied: watch::Sender<u64>,
     nodes: watch::Sender<()>,
+    lease_extension: watch::Sender<LeaseExtension>,
     pub(super) watched: Watched,
     checks: InvariantChecks,
 }
@@ -49,6 +51,7 @@ impl Catalog {
             is_current: watch::channel(false).0,
             applied: watch::channel(0).0,
             nodes: watch::channel(()).0,
+            lease_extension: watch::Sender::default(),
             watched: Watched::default(),
             checks: InvariantChecks::from_environment(),
         }
@@ -69,6 +72,11 @@ impl Catalog {
     /// Subscribes to the registration, impairment and removal of nodes.
     pub(crate) fn nodes(&self) -> watch::Receiver<()> {
         self.nodes.subscribe()
+    }
+
+    /// The extension of the leases, in a state that the observer has seen and that is not older than [`Self::applied`].
+    pub(crate) fn lease_extension(&self) -> watch::Receiver<LeaseExtension> {
+        self.lease_extension.subscribe()
     }
 
     /// Sets the observer. To be called once, before Raft starts.
@@ -97,6 +105,8 @@ impl Catalog {
             (Some(observer), Update::Changes(changes)) if !changes.is_empty() => observer.applied(state, changes),
             _ => {}
         }
+        let extension = state.lease_extension();
+        self.lease_extension.send_if_modified(|current| std::mem::replace(current, extension) != extension);
         if !was_current {
             self.is_current.send_replace(true);
         }
@@ -209,6 +219,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        warren_tasks::injection::point("raft-state-machine");
         let applied = entries.into_iter().map(|entry| {
             self.last_applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {

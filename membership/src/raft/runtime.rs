@@ -8,8 +8,8 @@ use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use crate::clock;
 use crate::config::TICK;
 
-/// The minimum RPC timeout.
-const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than any timeout of [`super::network`], which follow the observed delays.
+const MIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Delegates to Tokio, but raises every timeout to at least [`MIN_TIMEOUT`].
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl AsyncRuntime for MinTimeoutRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        warren_tasks::spawn("raft", future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -112,5 +112,5 @@ impl BucketError {
 
 /// Runs file I/O or per-byte work off the runtime's workers.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, BucketError> {
-    tokio::task::spawn_blocking(work).await.map_err(BucketError::unavailable)
+    warren_tasks::spawn_blocking(work).await.map_err(BucketError::unavailable)
 }

@@ -99,7 +99,12 @@ impl Bucket {
         let entries = self.entries(&chunk, wanted).await?;
         let is_first_read = cache.lock().touch(&chunk, Index(first.0 + entries.len() as u64));
         if is_first_read && chunk.preceding > 0 {
-            tokio::spawn(self.clone().read_ahead(log, chunk.entries.end, last, chunk.preceding));
+            tokio::spawn(warren_tasks::inherited(self.clone().read_ahead(
+                log,
+                chunk.entries.end,
+                last,
+                chunk.preceding,
+            )));
         }
         Ok(entries)
     }
@@ -143,7 +148,7 @@ impl Bucket {
             };
             (next, window) = (chunk.entries.end, window.saturating_sub(chunk.size()));
             let bucket = self.clone();
-            tokio::spawn(async move { bucket.contents(&chunk).await.is_ok() });
+            tokio::spawn(warren_tasks::inherited(async move { bucket.contents(&chunk).await.is_ok() }));
         }
     }
 

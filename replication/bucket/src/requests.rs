@@ -161,7 +161,8 @@ impl Bucket {
                 let mut results = self.0.store.delete_stream(stream::iter(paths).map(Ok).boxed());
                 loop {
                     // `object_store` panics if the response names a key that was not in the request.
-                    let result = AssertUnwindSafe(timed(0, results.try_next())).catch_unwind().await;
+                    let result =
+                        AssertUnwindSafe(warren_tasks::isolated(timed(0, results.try_next()))).catch_unwind().await;
                     match result.map_err(|_| BucketError::unavailable("the response to a deletion is invalid"))? {
                         Ok(Some(_)) | Err(BucketError::Missing(_)) => {}
                         end => return end.map(drop),

@@ -42,7 +42,7 @@ impl Watchdog {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("store-watchdog".to_owned()).spawn(run);
+        let thread = warren_tasks::spawn_thread("store-watchdog", run);
         Ok(Self { running: Some((stop, thread.map_err(StoreError::file("store-watchdog".as_ref()))?)) })
     }
 }

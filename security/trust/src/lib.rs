@@ -33,7 +33,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use warren_tls::Changes;
 
 pub use datagrams::{Datagrams, Opened};
-pub use dialer::{BlockingStream, dial, dialer, seal_blocking};
+pub use dialer::{BlockingStream, TcpTimeouts, dial, dialer, dialer_with, seal_blocking};
 pub use failures::{AuthFailure, FailureLog};
 pub use listener::connections;
 pub use secret::{draw, write_secret};
@@ -141,7 +141,9 @@ impl Trust {
             file.changes.next().await;
             // Stretching a secret takes a fraction of a second.
             let path = file.path.clone();
-            match tokio::task::spawn_blocking(move || Keys::read(&path)).await.unwrap_or_else(|error| Err(error.into()))
+            match warren_tasks::spawn_blocking(move || Keys::read(&path))
+                .await
+                .unwrap_or_else(|error| Err(error.into()))
             {
                 Ok(keys) => {
                     self.keys.store(Some(Arc::new(keys)));

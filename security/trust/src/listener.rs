@@ -32,7 +32,7 @@ const TLS: u8 = 22;
 pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Result<Stream>> {
     let (taken, connections) = mpsc::channel(1);
     let mut handshakes = VecDeque::<JoinHandle<()>>::new();
-    tokio::spawn(async move {
+    warren_tasks::spawn("peer-listener", async move {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -63,11 +63,11 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                 let _ = slowest.await;
             }
             let (taken, trust) = (taken.clone(), trust.clone());
-            handshakes.push_back(tokio::spawn(async move {
+            handshakes.push_back(tokio::spawn(warren_tasks::isolated(async move {
                 if let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, authenticate(stream, from, &keys, &trust)).await {
                     let _ = taken.send(Ok(stream)).await;
                 }
-            }));
+            })));
         }
     });
     ReceiverStream::new(connections)

@@ -95,7 +95,7 @@ impl Service {
         };
         let url = url.clone().ok_or(Error { endpoint, cause: Cause::NoUrl })?;
         let (agent, method, form) = (self.agent.clone(), self.config.method, form(request));
-        let body = tokio::task::spawn_blocking(move || match send(&agent, method, &url, &form) {
+        let body = warren_tasks::spawn_blocking(move || match send(&agent, method, &url, &form) {
             // The service may have closed an idle connection.
             Err(Cause::Transport(ureq::Error::Io(_))) => send(&agent, method, &url, &form),
             result => result,

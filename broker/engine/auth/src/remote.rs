@@ -115,10 +115,10 @@ impl Remote {
         shared.requests.fetch_add(1, Relaxed);
         let permit = permit.map_err(|_| shared.fail("too many requests are waiting for a reply"))?;
         let (is_stalled, owned) = (shared.is_stalled(), Arc::clone(shared));
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(warren_tasks::inherited(async move {
             let _permit = permit;
             owned.send(key, request).await
-        });
+        }));
         let joined = match is_stalled {
             true => {
                 timeout(STALLED_TIMEOUT, task).await.map_err(|_| BackendError::Unavailable(shared.client.backend()))?

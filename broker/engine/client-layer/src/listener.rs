@@ -148,7 +148,7 @@ impl Listener {
         let with = if tls.is_some() { " with TLS" } else { "" };
         info!(%address, "listening for {} connections{over}{with}", handler.name());
         let acceptor = Arc::new(Acceptor { clients, handler, tls, websocket, proxy_protocol, stop });
-        tokio::spawn(async move {
+        warren_tasks::spawn("listener", async move {
             let reload_certificates = async {
                 if let Some(tls) = &acceptor.tls {
                     tls.reload_on_change().await;
@@ -175,7 +175,7 @@ pub fn spawn_link(
 ) {
     let handshake = Handshake::for_link(clients, owner, brings_origins, stop);
     let span = info_span!("link", number = handshake.id());
-    tokio::spawn(handler.serve(Driver::new(stream), handshake).instrument(span));
+    tokio::spawn(warren_tasks::isolated(handler.serve(Driver::new(stream), handshake).instrument(span)));
 }
 
 impl Acceptor {
@@ -196,14 +196,15 @@ impl Acceptor {
                 continue;
             };
             let acceptor = Arc::clone(self);
-            connections.spawn(async move {
+            connections.spawn(warren_tasks::isolated(async move {
                 // Boxed so that the state of the TLS handshake is freed when the handshake ends.
                 let connection = Box::pin(acceptor.start(stream, address)).await;
                 if let Some(connection) = connection {
+                    warren_tasks::injection::point("connection");
                     connection.await;
                 }
                 drop(permit);
-            });
+            }));
         }
     }
 

@@ -176,7 +176,7 @@ impl Keys {
             return result.clone();
         }
         let asked = web.clone();
-        let got = tokio::task::spawn_blocking(move || asked.get())
+        let got = warren_tasks::spawn_blocking(move || asked.get())
             .await
             .unwrap_or_else(|error| Err(KeysError::Task(error.to_string())));
         let result = got.map(|keys| *self.remote.write().unwrap_or_else(PoisonError::into_inner) = keys);

@@ -187,7 +187,7 @@ async fn look_for(other: &str, trust: &Trust) -> Result<Found, String> {
     let (mut names, mut rejection) = (Vec::new(), None);
     while let Some(round) = rounds.pop() {
         let all = round.iter().flat_map(|port| addresses.iter().map(|at| SocketAddr::new(at.ip(), *port)));
-        let greetings: JoinSet<_> = all.map(|at| greet(at, trust.clone())).collect();
+        let greetings: JoinSet<_> = all.map(|at| greet(at, trust.clone())).map(warren_tasks::inherited).collect();
         for (at, greeting) in greetings.join_all().await.into_iter().flatten() {
             match greeting {
                 Ok(info) if address.is_some() || is_named(&info.name, other) => {

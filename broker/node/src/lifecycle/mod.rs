@@ -130,10 +130,10 @@ pub(crate) async fn run(
             Operation::StartApp => Ok(Operated::Unchanged),
             Operation::CheckJoin(other) => {
                 let config = own.clone();
-                checks.spawn(async move {
+                checks.spawn(warren_tasks::isolated(async move {
                     let found = join::find(&config, &other).await.map(|_| Operated::Done);
                     let _ = reply.send(found.map_err(|error| refusal("join_cluster", &error)));
-                });
+                }));
                 continue;
             }
             Operation::Reset | Operation::ForceReset | Operation::Join(_) => {

@@ -134,7 +134,7 @@ pub(crate) async fn remember_peers(node: Arc<Node>) {
         }
         if record != stored {
             let (data, written) = (config.node.data.clone(), record.clone());
-            match tokio::task::spawn_blocking(move || written.write(&data, FILE)).await {
+            match warren_tasks::spawn_blocking(move || written.write(&data, FILE)).await {
                 Ok(Ok(())) => stored = record,
                 Ok(Err(error)) => tracing::warn!(%error, "cannot store the addresses of the other nodes"),
                 Err(_) => return,

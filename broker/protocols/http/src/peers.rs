@@ -134,12 +134,12 @@ impl Peers {
         let (to, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let address = self.cluster.catalog().node(node).map(|node| node.addresses.peer.clone()).unwrap_or_default();
         let (nodes, authorization) = (Arc::clone(&self.connections), authorization.to_owned());
-        tokio::spawn(async move {
+        tokio::spawn(warren_tasks::inherited(async move {
             if let Err(error) = nodes.forward(&address, path, &authorization, body, &to).await {
                 // This fails only if the receiver has gone.
                 let _ = to.send(Err(error)).await;
             }
-        });
+        }));
         chunks
     }
 
@@ -176,10 +176,10 @@ impl Peers {
                 let target = Target { peer: known.addresses.peer.clone(), http: known.addresses.http.clone() };
                 let (nodes, authorization, method) =
                     (Arc::clone(&self.connections), authorization.to_owned(), method.clone());
-                requests.pending.spawn(async move {
+                requests.pending.spawn(warren_tasks::inherited(async move {
                     let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
                     (node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
-                });
+                }));
             } else {
                 requests.down.push(node);
             }
@@ -302,7 +302,7 @@ impl Connections {
         authorization: String,
     ) -> Result<Bytes, PeerError> {
         let (agent, uri) = (self.earlier.clone(), format!("http://{address}{path}"));
-        let asked = tokio::task::spawn_blocking(move || {
+        let asked = warren_tasks::spawn_blocking(move || {
             let request = Request::builder().method(method).uri(uri).header("authorization", authorization);
             let request = request.body(()).map_err(|error| failed(&error))?;
             let mut response = agent.run(request).map_err(|error| failed(&error))?;

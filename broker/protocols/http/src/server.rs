@@ -105,7 +105,7 @@ impl Server {
     ) -> std::io::Result<()> {
         let api = self.0;
         let mut served = JoinSet::new();
-        let mut spawn =
+        let mut start =
             |listener, router, (from, to): (String, &'static str), limit, encryption: Option<Encryption>| {
                 let router = Proxies::new(&api.settings.trusted_proxies, encryption.as_ref()).in_front_of(router);
                 let connections = connections(listener, limit, encryption);
@@ -113,20 +113,21 @@ impl Server {
                 let rewrite = move |request| routes::normalize_path(browsers::rebase(request, &from, to));
                 let service = MapRequest::new(router, rewrite);
                 let service = ServiceExt::<Request>::into_make_service_with_connect_info::<Caller>(service);
-                served.spawn(axum::serve(connections, service).into_future());
+                served
+                    .spawn(warren_tasks::supervised("http-listener", axum::serve(connections, service).into_future()));
             };
         let limit = max_connections.div_ceil(1 + additional.secured.len());
         let strict = encryption.clone().map(|encryption| Encryption { admits_plain: false, ..encryption });
         let secured = additional.secured.into_iter().map(|listener| (listener, strict.clone()));
         for (listener, encryption) in secured.chain([(listener, encryption.clone())]) {
-            spawn(listener, routes::router(api.clone()), (api.settings.path_prefix.clone(), ""), limit, encryption);
+            start(listener, routes::router(api.clone()), (api.settings.path_prefix.clone(), ""), limit, encryption);
         }
         let metrics = additional.metrics.map(|listener| (listener, encryption));
         let secured = additional.secured_metrics;
         let secured = secured.map(|(listener, server)| (listener, Some(Encryption { server, admits_plain: false })));
         for (listener, encryption) in metrics.into_iter().chain(secured) {
             let path = (api.settings.metrics_path.clone(), "/metrics");
-            spawn(listener, routes::metrics(api.clone()), path, SCRAPERS, encryption);
+            start(listener, routes::metrics(api.clone()), path, SCRAPERS, encryption);
         }
         served.join_next().await.transpose()?.unwrap_or(Ok(()))
     }

@@ -202,19 +202,19 @@ impl<H: Host> Scheduler<H> {
         while let Some(id) = self.sweeps.next(now, MAX_SWEEPS).filter(|_| self.context.may_delete())
             && let Some(mut job) = self.claim(id)
         {
-            self.sweeps.running.spawn(async move {
+            self.sweeps.running.spawn(warren_tasks::inherited(async move {
                 let result = job.sweep().await;
                 (job, result)
-            });
+            }));
         }
         while let Some(id) = self.uploads.next(now, MAX_UPLOADS).filter(|_| self.context.may_write())
             && let Some(mut job) = self.claim(id)
         {
             let flush_due = self.queues.get(&id).and_then(|queue| queue.tracker.flush_due(&self.context.settings));
-            self.uploads.running.spawn(async move {
+            self.uploads.running.spawn(warren_tasks::inherited(async move {
                 let result = job.upload(flush_due.is_some_and(|due| due <= now)).await;
                 (job, result)
-            });
+            }));
         }
     }
 

@@ -89,10 +89,10 @@ impl<H: Host> Job<H> {
                 };
                 let (last, change, bucket) = (object.key.last, object.uploaded(), self.context.bucket.clone());
                 (entries.start, bytes, limit) = (last.next(), bytes.saturating_sub(object.bytes), object_size);
-                let upload = tokio::spawn(async move {
+                let upload = tokio::spawn(warren_tasks::inherited(async move {
                     let _memory = memory;
                     bucket.put_entries(object).await
-                });
+                }));
                 slot.send((AbortOnDropHandle::new(upload), last, change));
             }
             Ok::<_, Failure>(())
@@ -113,7 +113,7 @@ impl<H: Host> Job<H> {
         while builder.next_index() < end && builder.bytes() < limit {
             let (next, max_bytes) = (builder.next_index(), READ_BYTES.min(limit - builder.bytes()) as usize);
             let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
-            let append = tokio::task::spawn_blocking(move || {
+            let append = warren_tasks::spawn_blocking(move || {
                 for entry in entries.iter().flatten() {
                     if builder.bytes() >= limit || builder.push_verified(entry).is_err() {
                         break;

@@ -215,10 +215,10 @@ async fn snapshot(
             let is_local = node == backups.cluster.process().node;
             let chunks = if is_local { backups.read_share(share) } else { peers.read_share(node, &share) };
             let mut source = Source { node, chunks, buffer: BytesMut::new() };
-            opening.spawn(async move {
+            opening.spawn(warren_tasks::inherited(async move {
                 let first = source.next().await;
                 (source, first)
-            });
+            }));
         }
         let mut sources = Vec::new();
         while let Some(opened) = opening.join_next().await {
@@ -247,12 +247,12 @@ async fn snapshot(
 /// Merges the records of all nodes. The result ends with [`Note::Over`] or [`Note::Broken`].
 fn merge(first: Bytes, sources: Vec<Source>) -> mpsc::Receiver<Bytes> {
     let (to, merged) = mpsc::channel(BUFFERED_CHUNKS);
-    tokio::spawn(async move {
+    tokio::spawn(warren_tasks::inherited(async move {
         // Fails only if the reader has gone.
         let _ = to.send(first).await;
         let mut forwarders = JoinSet::new();
         for source in sources {
-            forwarders.spawn(forward(source, to.clone()));
+            forwarders.spawn(warren_tasks::inherited(forward(source, to.clone())));
         }
         let mut last = Note::Over;
         while let Some(forwarded) = forwarders.join_next().await {
@@ -262,7 +262,7 @@ fn merge(first: Bytes, sources: Vec<Source>) -> mpsc::Receiver<Bytes> {
             }
         }
         let _ = to.send(note(last)).await;
-    });
+    }));
     merged
 }
 

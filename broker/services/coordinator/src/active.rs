@@ -102,7 +102,7 @@ impl Coordinator {
         }
         let mailbox = groups.entry(id.to_owned()).or_insert_with(|| {
             let (mailbox, jobs) = mpsc::channel(MAILBOX);
-            tokio::spawn(self.clone().serve(vhost.to_owned(), id.to_owned(), term, jobs));
+            warren_tasks::spawn("kafka-group", self.clone().serve(vhost.to_owned(), id.to_owned(), term, jobs));
             mailbox
         });
         job.map_or(Ok(()), |job| mailbox.try_send(job)).map_err(|error| match error {

@@ -46,7 +46,7 @@ impl Coordinator {
     /// Runs until the future is dropped.
     pub async fn run(self) {
         let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().abort_orphans());
+        tasks.spawn(warren_tasks::inherited(self.clone().abort_orphans()));
         let mut sweepers: HashMap<String, (Term, AbortHandle)> = HashMap::new();
         loop {
             for (_, (_, task)) in sweepers.extract_if(|vhost, (term, _)| self.cluster.term(vhost) != Some(*term)) {
@@ -57,7 +57,10 @@ impl Coordinator {
             for vhost in self.cluster.vhosts() {
                 if let Some(term) = self.cluster.term(&vhost).filter(|_| !sweepers.contains_key(&vhost)) {
                     tracing::info!(vhost, epoch = term.epoch.0, "coordinating Kafka groups and transactions");
-                    sweepers.insert(vhost.clone(), (term, tasks.spawn(self.clone().sweep(vhost, term))));
+                    sweepers.insert(
+                        vhost.clone(),
+                        (term, tasks.spawn(warren_tasks::inherited(self.clone().sweep(vhost, term)))),
+                    );
                 }
             }
             sleep(TERM_INTERVAL).await;

@@ -189,7 +189,7 @@ fn start(
     let (subscription, wanted) = watch::channel(Arc::new(subscription));
     let task = {
         let (plan, state, stop) = (Arc::clone(&plan), Arc::clone(&state), stop.clone());
-        tokio::spawn(async move {
+        warren_tasks::spawn("link", async move {
             let demand = Consumers { plan: &plan, membership: &membership, shards };
             let moves = matches!(plan.key.kind, Kind::QueueFederation | Kind::SiteQueue);
             let demand = moves.then_some(&demand as &dyn Demand);
@@ -265,7 +265,7 @@ impl Retiring {
             _ => {}
         }
         let retire = retirement::retire(Arc::clone(&self.plan), successors().cloned().collect(), connector.clone());
-        self.task = Some((keys, AbortOnDropHandle::new(tokio::spawn(retire))));
+        self.task = Some((keys, AbortOnDropHandle::new(warren_tasks::spawn("link", retire))));
         true
     }
 }

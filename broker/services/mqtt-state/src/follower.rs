@@ -84,13 +84,17 @@ impl Follower {
             runtime: Handle::current(),
             node,
         });
-        follower.spawn(Arc::clone(&follower).follow());
-        follower.spawn(sweeper::run(Arc::clone(&follower)));
+        follower.spawn("mqtt-follower", Arc::clone(&follower).follow());
+        follower.spawn("mqtt-sweeper", sweeper::run(Arc::clone(&follower)));
         Ok(follower)
     }
 
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<Option<()>> {
-        self.runtime.spawn(self.stop.clone().run_until_cancelled_owned(task))
+    fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> tokio::task::JoinHandle<Option<()>> {
+        self.runtime.spawn(warren_tasks::supervised(name, self.stop.clone().run_until_cancelled_owned(task)))
     }
 
     /// Ends the tasks, and closes the local connections.
@@ -259,7 +263,7 @@ impl Follower {
         let (follower, records) = (Arc::clone(self), [record]);
         let mut appended = self.append(&records);
         self.unrecorded.fetch_add(1, SeqCst);
-        self.spawn(async move {
+        self.spawn("mqtt-follower", async move {
             while appended.await.is_err() {
                 sleep(Duration::from_secs(1)).await;
                 appended = follower.append(&records);

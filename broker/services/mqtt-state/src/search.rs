@@ -36,7 +36,7 @@ impl Follower {
         }
         let turn = Arc::clone(&self.searches.turn).lock_owned().await;
         let running = Arc::clone(&self.searches.running).lock_owned().await;
-        let search = tokio::task::spawn_blocking(move || {
+        let search = warren_tasks::spawn_blocking(move || {
             let _turn = turn;
             let found = self.state.read().retained.matching(filter.as_deref(), clock::wall());
             drop(running);

@@ -48,7 +48,7 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
             let stop = CancellationToken::new();
             let task =
                 coordinator::run(plan.clone(), membership.clone(), connector.clone(), is_blocked.clone(), stop.clone());
-            Running { plan, stop, task: tokio::spawn(task) }
+            Running { plan, stop, task: warren_tasks::spawn("prepared-coordinator", task) }
         }));
         let pause = tokio::time::sleep(MIN_INTERVAL);
         tokio::select! {

@@ -311,7 +311,8 @@ pub(crate) async fn propose(Pair { service, site, .. }: Pair<'_>, commands: Vec<
     for some in commands.chunks(MAX_IN_FLIGHT) {
         let guarded = some.iter().map(|command| site.guard(service, refresh(&*service.cluster, command.clone())));
         let propose = |command| service.cluster.propose(events::BROKER, command);
-        let proposed: JoinSet<_> = guarded.collect::<Result<Vec<_>, _>>()?.into_iter().map(propose).collect();
+        let proposed: JoinSet<_> =
+            guarded.collect::<Result<Vec<_>, _>>()?.into_iter().map(propose).map(warren_tasks::inherited).collect();
         outcome = outcome.and(proposed.join_all().await.into_iter().try_for_each(|done| done.map(drop)));
     }
     Ok(outcome?)

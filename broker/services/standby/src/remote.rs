@@ -67,7 +67,7 @@ impl Remote {
             let node = Arc::clone(&self.nodes[self.failures.load(Relaxed) % self.nodes.len()]);
             let (request, (answer, response)) = (Arc::clone(&request), tokio::sync::oneshot::channel());
             // Not a thread of the runtime: a node that stops would wait for it.
-            let thread = std::thread::Builder::new().spawn(move || drop(answer.send(request(&node))));
+            let thread = warren_tasks::spawn_thread("standby", move || drop(answer.send(request(&node))));
             thread.map_err(StandbyError::Thread)?;
             let error = match response.await? {
                 Ok(answer) => return Ok(answer),

@@ -121,9 +121,9 @@ impl Standby {
         for (node, (indices, wanted)) in by_leader(self, &copies) {
             let (service, peers) = (self.clone(), Arc::clone(&peers));
             let extensions = (select(&digests, &indices), select(&known, &indices));
-            requests.spawn(async move {
+            requests.spawn(warren_tasks::inherited(async move {
                 std::iter::zip(indices, ask(&service, &*peers, node, wanted, extensions).await.unwrap_or_default())
-            });
+            }));
         }
         let mut originals: Vec<Option<Original>> = copies.iter().map(|_| None).collect();
         for (index, original) in requests.join_all().await.into_iter().flatten() {
@@ -189,7 +189,7 @@ async fn read_local(
     };
     let queries = wanted.iter().take(PAGE).enumerate().map(query).collect();
     let found = std::iter::zip(wanted, snapshot::take(&*replicas, queries).await).enumerate();
-    let reading = tokio::task::spawn_blocking(move || {
+    let reading = warren_tasks::spawn_blocking(move || {
         let (mut budget, deadline) = (BUDGET, Instant::now() + BUCKET_WAIT);
         let original = |(nth, (wanted, snapshot)): (usize, (QueueRequest, Option<Snapshot>))| {
             let mut snapshot = snapshot?;

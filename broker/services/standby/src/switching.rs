@@ -146,7 +146,7 @@ impl Standby {
         };
         // The takeover runs in its own task: a client that disconnects must not leave both sites passive.
         let (service, by) = (self.clone(), by.to_owned());
-        let switched = tokio::spawn(async move {
+        let switched = warren_tasks::spawn("standby", async move {
             let lag = if force {
                 Some(overall(&service, &*peers).await.lag)
             } else {

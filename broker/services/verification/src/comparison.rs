@@ -315,7 +315,9 @@ impl<'a> Comparison<'a> {
         let mut asked = JoinSet::new();
         for (node, request) in requests {
             let reply = tokio::time::timeout(TIMEOUT, self.replicas.inspect(node, request));
-            asked.spawn(async move { (node, reply.await.unwrap_or(Err(PeerError::Timeout(TIMEOUT)))) });
+            asked.spawn(warren_tasks::inherited(async move {
+                (node, reply.await.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
+            }));
         }
         let mut replies = Vec::new();
         for (node, reply) in asked.join_all().await {

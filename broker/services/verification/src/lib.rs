@@ -70,7 +70,7 @@ impl Verification {
     pub fn inspect(&self, request: Request) -> impl Future<Output = Reply> + Send + use<> {
         let local = Arc::clone(&self.local);
         async move {
-            let reading = tokio::task::spawn_blocking(move || local.inspect(request));
+            let reading = warren_tasks::spawn_blocking(move || local.inspect(request));
             reading.await.unwrap_or_else(|error| Reply::Failed(error.to_string()))
         }
     }

@@ -116,7 +116,7 @@ impl GroupCommit {
             unsynced: None,
             sync_in_flight: None,
         };
-        let thread = std::thread::Builder::new().name("group-commit".to_owned()).spawn(move || {
+        let thread = warren_tasks::spawn_thread("group-commit", move || {
             if let Err(error) = writer.run(&receiver) {
                 failed(error);
             }

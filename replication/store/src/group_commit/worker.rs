@@ -13,14 +13,17 @@ pub(super) struct Worker<J> {
 impl<J: Send + 'static> Worker<J> {
     /// Starts a thread that sends the result of each job to `done`.
     pub(super) fn start(
-        name: &str,
+        name: &'static str,
         done: Sender<Work>,
         mut run: impl FnMut(J) -> Work + Send + 'static,
     ) -> std::io::Result<Self> {
         let (jobs, received) = channel();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let thread = warren_tasks::spawn_thread(name, move || {
             // Sending fails only after the commit thread has exited.
-            let _ = received.iter().try_for_each(|job| done.send(run(job)).map_err(drop));
+            let _ = received.iter().try_for_each(|job| {
+                warren_tasks::injection::point(name);
+                done.send(run(job)).map_err(drop)
+            });
         })?;
         Ok(Self { running: Some((jobs, thread)) })
     }

@@ -62,7 +62,7 @@ impl Reclaimer {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("reclaimer".to_owned()).spawn(run);
+        let thread = warren_tasks::spawn_thread("reclaimer", run);
         Ok(Self { running: Some((stop, thread.map_err(StoreError::file("reclaimer".as_ref()))?)) })
     }
 

@@ -59,7 +59,7 @@ impl Sweeper {
             State { logs: &shared, keeps_reserve, compactions, written: 0, dead: 0, residue: 0, examined: None }
                 .run(&requests);
         };
-        let thread = std::thread::Builder::new().name("sweeper".to_owned()).spawn(run);
+        let thread = warren_tasks::spawn_thread("sweeper", run);
         Ok(Self { running: Some((logs, thread.map_err(StoreError::file("sweeper".as_ref()))?)) })
     }
 

@@ -170,7 +170,7 @@ impl<'a> Connection<'a> {
         let (stream, ldap) = limited(self.timeout, connecting).await?;
         let mut driver = JoinSet::new();
         // The operations report a broken connection.
-        driver.spawn(async move { drop(stream.drive().await) });
+        driver.spawn(warren_tasks::inherited(async move { drop(stream.drive().await) }));
         Ok(Socket { ldap, _driver: driver })
     }
 

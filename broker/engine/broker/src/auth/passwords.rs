@@ -127,7 +127,7 @@ impl Passwords {
         }
         let (throttle, hash, password) = (Arc::clone(&self.throttle), hash.to_owned(), password.clone());
         // The task owns the permit and records the result, because it outlives a client that disconnects.
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = warren_tasks::spawn_blocking(move || {
             let is_correct = matches_hash(&hash, &password) && user_exists;
             throttle.record(keys, is_correct, Instant::now());
             drop(permit);
@@ -157,7 +157,7 @@ impl Passwords {
             return matches;
         }
         let (throttle, keys, hash, password) = (Arc::clone(&self.throttle), *keys, hash.clone(), password.clone());
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = warren_tasks::spawn_blocking(move || {
             let matches = matches_hash(hash.as_deref().unwrap_or(DUMMY_HASH), &password) && hash.is_some();
             throttle.set_hashed(keys, matches, Instant::now());
             drop(permit);
@@ -186,7 +186,7 @@ pub async fn hash(password: String, for_scram: bool) -> Result<String, HashError
     if password.is_empty() {
         return Err(HashError("it is empty".to_owned()));
     }
-    let hashed = tokio::task::spawn_blocking(move || {
+    let hashed = warren_tasks::spawn_blocking(move || {
         let salt = SaltString::generate(&mut OsRng);
         let complete = |hash| if for_scram { scram::with_verifiers(hash, password.as_bytes()) } else { hash };
         Argon2::default().hash_password(password.as_bytes(), &salt).map(|hash| complete(hash.to_string()))
@@ -197,7 +197,7 @@ pub async fn hash(password: String, for_scram: bool) -> Result<String, HashError
 
 /// Whether a stored hash belongs to a password. This is not a login, and is not throttled.
 pub async fn is_hash_of(hash: String, password: String) -> bool {
-    tokio::task::spawn_blocking(move || matches_hash(&hash, password.as_bytes())).await.unwrap_or(false)
+    warren_tasks::spawn_blocking(move || matches_hash(&hash, password.as_bytes())).await.unwrap_or(false)
 }
 
 fn matches_hash(hash: &str, password: &[u8]) -> bool {

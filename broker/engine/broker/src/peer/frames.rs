@@ -188,7 +188,7 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
     let transport = async {
         // In its own task, a turn polls neither the reader nor the watchdog and the signals that end the stream.
         // Dropping the set aborts the task.
-        let mut sender = JoinSet::from_iter([sending]);
+        let mut sender = JoinSet::from_iter([warren_tasks::inherited(sending)]);
         tokio::select! {
             Some(ended) = sender.join_next() => ended.map_err(io::Error::from)?,
             ended = receiving => ended,

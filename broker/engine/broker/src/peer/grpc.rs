@@ -56,7 +56,7 @@ impl Link for Service {
             }
             Ok(())
         };
-        tokio::spawn(async move {
+        warren_tasks::spawn("peer-receiver", async move {
             let ended = tokio::select! {
                 ended = listening => ended,
                 () = links.stop.cancelled() => Err(Status::unavailable("the node is stopping")),

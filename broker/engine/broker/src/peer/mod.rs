@@ -170,7 +170,7 @@ impl Links {
         };
         let accepting = async {
             while let Some(Ok(stream)) = connections.next().await {
-                tokio::spawn(dispatch(links.clone(), stream, to_grpc.clone()));
+                warren_tasks::spawn("peer-receiver", dispatch(links.clone(), stream, to_grpc.clone()));
             }
         };
         let server = grpc::server(&links.config).add_routes(others.add_service(grpc::service(links.clone())));
@@ -182,7 +182,7 @@ impl Links {
 
     /// Keeps a stream to each node in the list and follows its changes, until [`Links::stop`].
     pub fn dial(&self, peers: watch::Receiver<Vec<(NodeId, SocketAddr)>>) {
-        tokio::spawn(outgoing::dial_all(self.inner.clone(), peers));
+        warren_tasks::spawn("peers", outgoing::dial_all(self.inner.clone(), peers));
     }
 
     /// The state of all links, by node.

@@ -288,7 +288,7 @@ pub(super) async fn dial_all(links: Arc<Inner>, mut peers: watch::Receiver<Vec<(
                 let stop = links.stop.child_token();
                 let dialer = dial(links.clone(), node, address);
                 let stopped = stop.clone();
-                tokio::spawn(async move { stopped.run_until_cancelled(dialer).await });
+                warren_tasks::spawn("peer-dialer", async move { stopped.run_until_cancelled(dialer).await });
                 stop
             });
         }

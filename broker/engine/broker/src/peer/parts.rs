@@ -6,7 +6,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use rustc_hash::FxHashMap;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use warren_peer::link::Turn;
 use warren_peer::{messages, turns};
 use warren_queue_messages::QueueMessage;
@@ -116,7 +116,8 @@ impl Splitter {
     fn start_encoding(&mut self) {
         if let Some((queue, message, weight)) = self.waiting.pop_front() {
             self.bytes -= weight;
-            let task = spawn_blocking(move || turns::encode_plain([(queue, message)]).encode_to_vec().into());
+            let task =
+                warren_tasks::spawn_blocking(move || turns::encode_plain([(queue, message)]).encode_to_vec().into());
             self.current = Some((queue, Current::Encoding(task)));
         }
     }

@@ -30,7 +30,7 @@ impl Shards {
         read: impl FnOnce(LogReader<'_>) -> Result<T, ReadError> + Send + 'static,
     ) -> Option<T> {
         let shards = self.clone();
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = warren_tasks::spawn_blocking(move || {
             let reader = LogReader::new(&*shards.inner.store, &shards, queue, log);
             read(reader.with_repair_timeout(TIMEOUT).with_bucket_timeout(TIMEOUT))
         });

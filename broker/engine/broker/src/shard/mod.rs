@@ -42,7 +42,7 @@ use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
-use crate::monitoring::incidents::{IncidentKind, Incidents};
+use crate::monitoring::incidents::Incidents;
 use crate::monitoring::traces::Traces;
 use crate::peer::{LinkEvents, LinkHandle};
 use crate::process::restart;
@@ -64,6 +64,11 @@ pub trait CatalogRequests: Send + Sync + 'static {
     /// Submits the requests of one turn. A shard repeats essential requests until the applied catalog shows their
     /// result.
     fn request(&self, requests: Vec<(QueueId, CatalogRequest)>);
+
+    /// The time by which a shard postpones requests that follow from a timeout, because the cluster is slow (§6.14).
+    fn allowance(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
 
     /// A name of a queue for log lines.
     fn name(&self, queue: QueueId) -> String {
@@ -176,17 +181,7 @@ impl Shards {
         };
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
             let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
-            let incidents = config.incidents.clone();
-            tokio::spawn(supervise(driver.run(mails), move || {
-                let text = "a shard has failed (see the panic in the log): restarting the node";
-                incidents.report(IncidentKind::ViolatedInvariant, None, text);
-                if let Err(error) = incidents.save() {
-                    tracing::error!(%error, "cannot store the node's incidents");
-                }
-                let error = restart::in_place();
-                tracing::error!(%error, "cannot restart the node automatically: exiting");
-                std::process::abort()
-            }));
+            warren_tasks::spawn("shard", driver.run(mails));
         }
         Ok(Self {
             inner: Arc::new(Inner {
@@ -401,14 +396,6 @@ fn shard_of(queue: QueueId, count: usize) -> usize {
 /// The current time, by the clock that leases use.
 fn now() -> Moment {
     warren_membership::clock::now()
-}
-
-/// Runs a shard until it stops, and calls `panicked` after a panic. Otherwise the shard's queues would hang forever,
-/// because this node would remain their leader and no other node would take over.
-async fn supervise(shard: impl Future<Output = ()> + Send + 'static, panicked: impl FnOnce()) {
-    if tokio::spawn(shard).await.is_err_and(|error| error.is_panic()) {
-        panicked();
-    }
 }
 
 /// Terminates the process without running destructors, because nothing that it sends from now on could be trusted (§1,

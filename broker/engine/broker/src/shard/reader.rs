@@ -51,9 +51,7 @@ impl Readers {
                 let throttle = Arc::clone(&throttle);
                 move || if number < THREADS { receiver.lock().recv().ok() } else { throttle.next() }
             };
-            std::thread::Builder::new()
-                .name(format!("log-reader-{number}"))
-                .spawn(move || run(&*store, next, &mailboxes, &throttle))?;
+            warren_tasks::spawn_thread("log-reader", move || run(&*store, next, &mailboxes, &throttle))?;
         }
         Ok(Self { store, offloaded, requests, throttle, mailboxes: mailboxes.into() })
     }
@@ -66,17 +64,17 @@ impl Readers {
     /// Runs a shard's job on the entries of an earlier read. It gets another thread, so that it delays no reads.
     pub(super) fn run(&self, shard: usize, Job { request, work }: Job) {
         let mailbox = self.mailboxes[shard].clone();
-        tokio::spawn(async move {
+        tokio::spawn(warren_tasks::inherited(async move {
             crate::process::heavy::run(work).await;
             mailbox.put(Mail::Input(Input::Read { request, entries: Vec::new() }));
-        });
+        }));
     }
 
     /// Serves a shard's read from the bucket. The shard may repeat a failed read immediately, so that answer is delayed.
     pub(super) fn read_offloaded(&self, shard: usize, read: &ReadRequest, log: StoredLog) {
         let ReadRequest { request, queue, first, max_bytes, .. } = *read;
         let (reader, mailbox) = (self.offloaded.clone(), self.mailboxes[shard].clone());
-        tokio::spawn(async move {
+        tokio::spawn(warren_tasks::inherited(async move {
             let read = reader.read((queue, &log), first, max_bytes, BUCKET_WAIT).await;
             if let Some(error) = read.as_ref().err().filter(|error| **error != OffloadedError::Slow) {
                 let log = mailbox.inspect(move |shard| shard.stored_log(queue)).await.unwrap_or_default();
@@ -84,7 +82,7 @@ impl Readers {
                 tokio::time::sleep(offloaded::RETRY_DELAY).await;
             }
             mailbox.put(Mail::Input(Input::Read { request, entries: read.unwrap_or_default() }));
-        });
+        }));
     }
 
     /// Requests a read for a shard.

@@ -135,13 +135,13 @@ impl OffloadedReader {
 
     fn start(&self, place: Place, run: Run, max_bytes: usize) -> watch::Receiver<Option<Downloaded>> {
         let (this, (result, receiver), (queue, _, first)) = (self.clone(), watch::channel(None), place);
-        self.0.runtime.spawn(async move {
+        self.0.runtime.spawn(warren_tasks::supervised("bucket-reader", async move {
             let _permit = this.0.downloads.acquire().await;
             result.send_replace(Some(this.download(queue, run, first, max_bytes).await));
             if timeout(LINGER, result.closed()).await.is_err() {
                 this.forget(place, &result.subscribe());
             }
-        });
+        }));
         receiver
     }
 

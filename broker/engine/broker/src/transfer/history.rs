@@ -28,7 +28,7 @@ pub fn propose(broker: &Arc<dyn Broker>, by: &str, command: Command) -> Proposal
     let proposal = broker.propose(by, command);
     let Some(replay) = replay else { return proposal };
     // The binding outlives a client that disconnects, so the replay has its own task.
-    let task = tokio::spawn(async move {
+    let task = tokio::spawn(warren_tasks::inherited(async move {
         let outcome = proposal.await?;
         match replay.run().await {
             Ok(()) | Err(Stopped::Deleted) => Ok(outcome),
@@ -37,7 +37,7 @@ pub fn propose(broker: &Arc<dyn Broker>, by: &str, command: Command) -> Proposal
                 replay.bind.exchange
             ))),
         }
-    });
+    }));
     Box::pin(async move { task.await.unwrap_or_else(|error| Err(ProposalError::Unavailable(error.to_string()))) })
 }
 

@@ -94,7 +94,11 @@ impl ClosingConnection {
         let context = &mut self.context;
         if std::mem::take(&mut context.owns_queues) {
             let (broker, proposals) = (Arc::clone(&context.clients.broker), std::mem::take(&mut context.proposals));
-            self.cleanup = Some(tokio::spawn(delete_exclusive_queues(broker, proposals, context.owner())));
+            self.cleanup = Some(tokio::spawn(warren_tasks::inherited(delete_exclusive_queues(
+                broker,
+                proposals,
+                context.owner(),
+            ))));
         }
     }
 }

@@ -185,7 +185,7 @@ impl Stream {
             written.and(if is_visible { Ok(()) } else { Err(StreamError::Unavailable) })
         };
         // Callers await their writes one by one, or not at all. As tasks, the updates of the index overlap and complete.
-        let running = if is_indexed { Ok(tokio::spawn(indexed)) } else { Err(indexed) };
+        let running = if is_indexed { Ok(tokio::spawn(warren_tasks::inherited(indexed))) } else { Err(indexed) };
         async move {
             match running {
                 Ok(task) => task.await.unwrap_or(Err(StreamError::Unavailable)),

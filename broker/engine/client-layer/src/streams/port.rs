@@ -89,7 +89,7 @@ impl Port {
         clients.broker.register(session.connection, sender);
         let answers = Arc::<Answers>::default();
         let shared = Arc::clone(&answers);
-        tokio::spawn(async move {
+        warren_tasks::spawn("stream-port", async move {
             while let Some(events) = events.recv().await {
                 let mut state = shared.state.lock();
                 events.into_iter().for_each(|(_, event)| state.on_event(event));

@@ -96,12 +96,12 @@ impl Entry {
     /// disconnects must not cancel the entry of a change that is already under way.
     pub(crate) async fn complete(self, api: Api, respond: impl Future<Output = Response> + Send + 'static) -> Response {
         let permit = Arc::clone(&api.audited).acquire_owned().await;
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(warren_tasks::inherited(async move {
             let response = respond.await;
             self.write(&api, response.status());
             drop(permit);
             response
-        });
+        }));
         task.await.unwrap_or_else(|_| ApiError::unavailable("the request was interrupted").into_response())
     }
 

@@ -31,12 +31,12 @@ pub(super) async fn stream(api: Api, uri: Uri) -> ApiResult {
     let busy = || ApiError::unavailable(format!("the node already streams its events to {MAX_WATCHERS} commands"));
     let watcher = api.cluster.events().watch().ok_or_else(busy)?;
     let (lines, body) = mpsc::channel(16);
-    tokio::spawn(async move {
+    tokio::spawn(warren_tasks::inherited(async move {
         tokio::select! {
             () = forward(watcher, &lines, end) => {}
             () = lines.closed() => {}
         }
-    });
+    }));
     Ok(Response::new(Body::from_stream(ReceiverStream::new(body).map(Ok::<_, Infallible>))))
 }
 

@@ -91,11 +91,11 @@ impl ControlSocket {
         };
         let (mut tasks, service) = (JoinSet::new(), Router::new().fallback(respond));
         let serving = axum::serve(listener, service.clone());
-        tasks.spawn(async move {
+        tasks.spawn(warren_tasks::supervised("control", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the control socket failed");
             }
-        });
+        }));
         Ok(Self { local, router, service, tasks, _file: file })
     }
 
@@ -106,12 +106,12 @@ impl ControlSocket {
     pub fn serve_port(&mut self, listener: TcpListener, trust: Trust) -> io::Result<()> {
         let listener = port::RemoteOperators::new(listener, trust.clone(), &self.local.node)?;
         let serving = axum::serve(listener, self.service.clone().into_make_service_with_connect_info::<Caller>());
-        self.tasks.spawn(trust.follow());
-        self.tasks.spawn(async move {
+        self.tasks.spawn(warren_tasks::supervised("control", trust.follow()));
+        self.tasks.spawn(warren_tasks::supervised("control", async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the control port failed");
             }
-        });
+        }));
         Ok(())
     }
 
@@ -119,6 +119,6 @@ impl ControlSocket {
     pub fn attach(&mut self, server: &Server, settings: Arc<dyn RuntimeSettings>) {
         let api = server.api();
         self.router.get_or_init(|| routes::router(api.clone(), Arc::clone(&self.local), settings));
-        self.tasks.spawn(maintenance::end_after_restart(api.clone(), self.local.data.clone()));
+        self.tasks.spawn(warren_tasks::inherited(maintenance::end_after_restart(api.clone(), self.local.data.clone())));
     }
 }

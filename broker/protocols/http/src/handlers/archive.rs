@@ -54,7 +54,7 @@ pub(crate) async fn plan(api: Api, uri: Uri) -> ApiResult<Json<ArchivePlan>> {
 /// Reading a large queue takes long, so the response begins immediately, and its body is a `Result`.
 pub(crate) async fn contents(api: Api, bytes: Bytes) -> ApiResult {
     let (request, (to, chunks)) = (parse_json(&bytes)?, mpsc::channel(1));
-    tokio::spawn(async move {
+    tokio::spawn(warren_tasks::inherited(async move {
         let until_abandoned = async {
             while to.send(Bytes::from_static(b" ")).await.is_ok() {
                 tokio::time::sleep(KEEP_ALIVE).await;
@@ -66,7 +66,7 @@ pub(crate) async fn contents(api: Api, bytes: Bytes) -> ApiResult {
         };
         // This fails only if the client has gone.
         let _ = to.send(serde_json::to_vec(&contents).unwrap_or_default().into()).await;
-    });
+    }));
     Ok(Response::new(Body::from_stream(ReceiverStream::new(chunks).map(Ok::<_, Infallible>))))
 }
 

@@ -54,6 +54,7 @@ pub(crate) async fn show(user: User, api: Api) -> Json<BalanceView> {
     Json(BalanceView {
         nodes,
         imbalance: ImbalanceRow { replicas, leaders, disk, traffic },
+        displaced: catalog.displaced_leaders() as u64,
         rebalance: balancing.rebalance().map(|rebalance| rebalance_row(balancing, rebalance)),
         decommissions: decommission_rows(&catalog, &live),
         lost: balancing.lost().iter().map(|node| node_name(&catalog, *node)).collect(),
@@ -124,7 +125,7 @@ async fn plan(api: &Api, user: &User, vhost: Option<&str>) -> ApiResult<(Vec<Que
         vhost.map(|vhost| catalog.vhost(vhost)).transpose()?;
         Planner::new(&catalog, &conditions, &weights, Scope { vhost, ..Scope::default() })
     };
-    let moves = tokio::task::spawn_blocking(move || planner.plan()).await;
+    let moves = warren_tasks::spawn_blocking(move || planner.plan()).await;
     let moves = moves.map_err(|error| ApiError::unavailable(format!("cannot plan the moves: {error}")))?;
     let rows = move_rows(&api.cluster.catalog(), user, &weights, moves.iter());
     Ok((moves, rows))

@@ -41,10 +41,10 @@ pub(crate) async fn here(api: &Api) -> Vec<PeerLink> {
     let mut probes = JoinSet::new();
     for (to, address, up) in others {
         let peers = api.peers.clone();
-        probes.spawn(async move {
+        probes.spawn(warren_tasks::inherited(async move {
             let delay = peers.latency(&address, TIMEOUT).await;
             PeerLink { to, up, millis: delay.map(|delay| delay.as_secs_f64() * 1_000.0) }
-        });
+        }));
     }
     let mut links = probes.join_all().await;
     links.sort_by(|a, b| a.to.cmp(&b.to));

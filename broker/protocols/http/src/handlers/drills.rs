@@ -109,7 +109,7 @@ async fn await_start(mut child: Child, cluster: &Path, log: &PathBuf) -> ApiResu
     loop {
         if let Some(run) = runs(cluster).into_iter().find(|run| Some(run.process) == child.id()) {
             // Reap the process when it exits.
-            tokio::spawn(async move { child.wait().await });
+            tokio::spawn(warren_tasks::inherited(async move { child.wait().await }));
             return Ok(run);
         }
         let ended = child.try_wait().map_err(failed("watch the drill"))?;

@@ -86,7 +86,7 @@ where
 {
     let (to, chunks) = mpsc::channel(1);
     let writing = write(to.clone());
-    tokio::spawn(async move {
+    tokio::spawn(warren_tasks::inherited(async move {
         let keep_alive = async {
             while tokio::time::timeout(KEEP_ALIVE, to.closed()).await.is_err() {
                 // A full channel has data to send anyway.
@@ -97,7 +97,7 @@ where
             _ = writing => {}
             () = keep_alive => {}
         }
-    });
+    }));
     let body = Body::from_stream(ReceiverStream::new(chunks).map(Ok::<_, Infallible>));
     ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -125,10 +125,10 @@ impl Listener for Bounded {
                     let Some(encryption) = self.encryption.clone() else {
                         return (Connection::new(Stream::Plain(stream), place), Caller::plain(from));
                     };
-                    self.arriving.spawn(async move {
+                    self.arriving.spawn(warren_tasks::isolated(async move {
                         let met = timeout(HANDSHAKE_TIMEOUT, meet(stream, from, &encryption)).await.ok().flatten();
                         met.map(|(stream, caller)| (Connection::new(stream, place), caller))
-                    });
+                    }));
                 }
                 Some(arrived) = self.arriving.join_next() => {
                     if let Ok(Some(arrived)) = arrived {

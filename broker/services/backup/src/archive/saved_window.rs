@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tokio::task::spawn_blocking;
 use tracing::debug;
 
 use super::document;
@@ -27,7 +26,7 @@ impl SavedWindow {
 
     pub(super) async fn load(&self) -> Option<Window> {
         let file = self.file.clone();
-        let bytes = spawn_blocking(|| fs::read(file)).await.ok()?.ok()?;
+        let bytes = warren_tasks::spawn_blocking(|| fs::read(file)).await.ok()?.ok()?;
         let (archive, window): ((String, u64), Option<Window>) = serde_json::from_slice(&bytes).ok()?;
         window.filter(|_| archive == self.archive)
     }
@@ -36,7 +35,7 @@ impl SavedWindow {
         let (file, json) = (self.file.clone(), document::to_json(&(&self.archive, window)));
         let unfinished = file.with_extension("part");
         let write = move || fs::write(&unfinished, json).and_then(|()| fs::rename(&unfinished, file));
-        if let Ok(Err(error)) = spawn_blocking(write).await {
+        if let Ok(Err(error)) = warren_tasks::spawn_blocking(write).await {
             debug!(%error, file = %self.file.display(), "cannot save the restorable point");
         }
     }

@@ -56,7 +56,7 @@ impl OffsetIndex {
     pub async fn follow_all(self: &Arc<Self>, vhost: &str, stream: QueueId) -> bool {
         let Some(table) = self.table(vhost) else { return true };
         let index = Arc::clone(self);
-        let recording = tokio::spawn(async move {
+        let recording = warren_tasks::spawn("kafka-index", async move {
             let is_deleted = |stream| index.cluster.check_leader(stream) == Err(Failure::Deleted);
             while index.add_gap(table, stream).await.is_err() && !is_deleted(table) && !is_deleted(stream) {
                 sleep(RETRY_INTERVAL).await;
@@ -85,7 +85,7 @@ impl OffsetIndex {
     fn start_first_import(self: &Arc<Self>, vhost: &str, table: QueueId) -> watch::Receiver<()> {
         let start = || {
             let ((running, ended), index, vhost) = (watch::channel(()), Arc::clone(self), vhost.to_owned());
-            tokio::spawn(async move {
+            warren_tasks::spawn("kafka-index", async move {
                 if let Err(failure) = index.import_all(&vhost, table).await {
                     tracing::debug!(vhost, ?failure, "the first import of groups' offsets failed");
                 }

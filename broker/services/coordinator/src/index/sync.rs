@@ -60,7 +60,7 @@ impl OffsetIndex {
     ) -> impl Future<Output = bool> + Send + use<> {
         let mut backlog = self.backlog.lock();
         let waiting = backlog.entry(key).or_insert_with_key(|key| {
-            tokio::spawn(Arc::clone(self).serve(key.clone()));
+            warren_tasks::spawn("kafka-index", Arc::clone(self).serve(key.clone()));
             Waiting { since, next: None }
         });
         let mut done = waiting.next.get_or_insert_with(|| watch::Sender::new(false)).subscribe();
@@ -177,7 +177,7 @@ impl OffsetIndex {
             match timeout_at(since + STREAM_WAIT, self.write_stream(&key, expected, &new)).await {
                 Ok(Ok(true)) => {
                     let index = Arc::clone(self);
-                    tokio::spawn(async move {
+                    warren_tasks::spawn("kafka-index", async move {
                         if index.complete(&key, &new).await.is_err() {
                             index.retry(key);
                         }

@@ -42,7 +42,7 @@ impl Import {
                     Step::Command(location, command) => {
                         self.drain(&mut in_flight, MAX_IN_FLIGHT - 1).await?;
                         let proposal = cluster.propose(by, refresh(cluster, *command));
-                        in_flight.spawn(async move { (location, proposal.await) });
+                        in_flight.spawn(warren_tasks::inherited(async move { (location, proposal.await) }));
                     }
                     Step::Update(subject, plan) => {
                         // The entry was accepted when it was tried, and its errors do not depend on the catalog.

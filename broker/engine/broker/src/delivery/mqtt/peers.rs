@@ -115,7 +115,9 @@ impl Subscribers {
                     let reply = move || link.send_notices([Notice::Paced(number)]);
                     match std::mem::take(&mut lag).into_pause() {
                         // The peer's window limits the number of these tasks.
-                        Some(pause) => drop(tokio::spawn(async move { (pause.await, reply()) })),
+                        Some(pause) => {
+                            drop(tokio::spawn(warren_tasks::inherited(async move { (pause.await, reply()) })))
+                        }
                         None => reply(),
                     }
                 }

@@ -167,11 +167,11 @@ impl Scrubber {
     /// Runs a pass to its end. Returns `None` if the runtime shuts down.
     async fn complete(self: &Arc<Self>, mut pass: Pass, mut progress: Progress) -> Option<Progress> {
         let inspector = Arc::clone(&self.inspector);
-        tokio::task::spawn_blocking(move || inspector.evict_tables()).await.ok()?;
+        warren_tasks::spawn_blocking(move || inspector.evict_tables()).await.ok()?;
         let (bandwidth, mut saved) = (self.settings.bandwidth.max(1), None::<Instant>);
         loop {
             let (scrubber, cost) = (Arc::clone(self), (bandwidth / 4).clamp(1, MAX_STEP_BYTES));
-            let step = tokio::task::spawn_blocking(move || {
+            let step = warren_tasks::spawn_blocking(move || {
                 let stepped = pass.step(&scrubber.inspector, cost, &scrubber.stats);
                 progress.next = pass.position();
                 if progress.next.is_none() {

@@ -172,7 +172,9 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
     if node == api.cluster.process().node {
         // A task of its own keeps a client that disconnects from ending a move between the copy and the removal.
         let (api, user) = (api.clone(), user.clone());
-        return tokio::spawn(async move { run(&api, &user, order).await }).await.map_err(|error| error.to_string())?;
+        return tokio::spawn(warren_tasks::inherited(async move { run(&api, &user, order).await }))
+            .await
+            .map_err(|error| error.to_string())?;
     }
     let removes = matches!(order.work, Work::Remove { .. } | Work::MoveReady { .. });
     let unsure = if removes { "; browse the queue to see what was done" } else { "" };
@@ -189,11 +191,11 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
 /// task of its own keeps a broken connection from ending a move between the copy and the removal.
 pub(crate) async fn local(user: User, api: Api, body: Bytes) -> ApiResult {
     let (order, (answer, answered)) = (parse_json::<Order>(&body)?, mpsc::channel(1));
-    tokio::spawn(async move {
+    tokio::spawn(warren_tasks::inherited(async move {
         let outcome = serde_json::to_vec(&run(&api, &user, order).await).unwrap_or_default();
         // This fails only if the other node has gone.
         let _ = answer.send(Ok::<_, Infallible>(Bytes::from(outcome))).await;
-    });
+    }));
     Ok(Response::new(Body::from_stream(ReceiverStream::new(answered))))
 }
 

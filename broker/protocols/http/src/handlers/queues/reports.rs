@@ -155,7 +155,7 @@ pub(crate) async fn ask_led(api: &Api, authorization: &str, only: Option<&[Queue
 
 /// Serializes in a thread for blocking work, because the result may be long.
 pub(crate) async fn json_of(rows: impl Serialize + Send + 'static) -> Bytes {
-    let written = tokio::task::spawn_blocking(move || serde_json::to_vec(&rows));
+    let written = warren_tasks::spawn_blocking(move || serde_json::to_vec(&rows));
     // Text and numbers can always be written as JSON.
     written.await.ok().and_then(Result::ok).unwrap_or_default().into()
 }
