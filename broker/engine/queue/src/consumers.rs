@@ -149,7 +149,7 @@ pub(crate) struct Consumers<K> {
     single: bool,
     /// See [`Rules::is_quorum`].
     preempts: bool,
-    /// No consumer has room ([`Rules::paused`]).
+    /// No consumer is served ([`Rules::paused`]).
     pub(crate) is_paused: bool,
     active: Option<u32>,
     /// All attached consumers, in the order in which they would become the active one.

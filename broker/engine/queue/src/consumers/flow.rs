@@ -40,9 +40,9 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     }
 
     /// How many more messages the consumers accept without settling any, or `max` if that is less. A consumer whose
-    /// window is full of bytes counts, because it waits only for its socket.
+    /// window is full of bytes counts, because it waits only for its socket. A pause does not change the room.
     pub(crate) fn room(&self, selection: impl Fn(Option<SelectionId>) -> bool, max: u64) -> u64 {
-        if self.is_paused || self.attached == 0 || self.challenger().is_some() {
+        if self.attached == 0 || self.challenger().is_some() {
             return 0;
         }
         let mut room = 0;

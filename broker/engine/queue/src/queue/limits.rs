@@ -101,8 +101,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.is_behind && self.timetable.next().is_some()
     }
 
-    /// The ready messages that a consumer without a selector has room for. They wait only for the next turn or for the
-    /// consumer's socket, so they do not count towards length limits. Their bytes are estimated from the mean.
+    /// The ready messages that a consumer without a selector has room for. They wait only for the next turn, the consumer's
+    /// socket or the end of a pause, so length limits do not drop them. Their bytes are estimated from the mean.
     #[must_use]
     pub fn awaited(&self) -> Volume {
         let (ready, unblocked) = (self.ready.all(), self.ready.unblocked().len());

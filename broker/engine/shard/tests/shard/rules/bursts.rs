@@ -61,7 +61,7 @@ fn consumers_that_get_nothing_make_no_room() {
     assert_eq!(single.burst(&[&[1; 20]]), 5);
     let mut paused = Node::new(Rules { paused: true, ..rejecting(Some(2), None) });
     paused.consume();
-    assert_eq!(paused.burst(&[&[1; 20]]), 2);
+    assert_eq!((paused.burst(&[&[1; 20]]), paused.burst(&[&[1]])), (2, 0));
 }
 
 #[test]
@@ -78,6 +78,26 @@ fn a_consumer_whose_socket_lags_loses_nothing_to_a_limit() {
         node.consume_with(|spec| spec.prefetch = 10);
         (0..20).for_each(|_| _ = node.burst(&[&[400_000]]));
         assert_eq!(node.live(), 12, "{overflow:?}");
+    }
+}
+
+#[test]
+fn a_pause_keeps_the_messages_that_wait_for_a_socket() {
+    for (max_length, max_bytes) in [(Some(2), None), (None, Some(800_000))] {
+        for overflow in [Overflow::DropHead, Overflow::RejectPublish] {
+            let mut node = Node::new(Rules { overflow, ..rejecting(max_length, max_bytes) });
+            node.consume_with(|spec| spec.prefetch = 10);
+            (0..12).for_each(|_| _ = node.burst(&[&[400_000]]));
+            assert!(node.ready() > 2, "the socket has stalled");
+            for paused in [true, false] {
+                node.rules.paused = paused;
+                node.catalog();
+                node.pass(2_000);
+                assert_eq!(node.live(), 12, "{overflow:?}");
+                node.burst(&[&[400_000]]);
+                assert_eq!(node.live(), 12, "the limit still applies");
+            }
+        }
     }
 }
 

@@ -81,6 +81,10 @@ impl Uncommitted {
         if room.messages >= sizes.len() as u64 && room.bytes > sizes.iter().sum() {
             return room;
         }
+        // A refusal loses nothing, so the consumers of a paused queue admit no further messages.
+        if rules.paused {
+            return room;
+        }
         let unawaited = ready.part(ready.messages.saturating_sub(queue.awaited().messages));
         let uncommitted = self.messages.len() as u64;
         let spare = queue.spare_room(uncommitted + sizes.len() as u64);
