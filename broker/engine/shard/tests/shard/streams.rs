@@ -423,6 +423,27 @@ fn only_a_new_message_displaces_messages_of_a_full_stream() {
 }
 
 #[test]
+fn refusals_that_commit_with_a_move_displace_nothing() {
+    let mut node = Node::new(Rules { max_bytes: Some(4_000), ..Rules::default() }, small());
+    (0..3).for_each(|_| node.publish(10));
+    let moved = |connection, size| {
+        let session = Session { kind: SessionKind::Move, ..Session::new(ME, connection, 1, 0) };
+        let message = Message { body: vec![0; size].into(), ..Message::default() };
+        Input::Local(QUEUE, Local::Publish { session, messages: vec![(1, message)] })
+    };
+    let refused = (3..300).map(|connection| moved(connection, 5_000));
+    node.turns(std::iter::once(moved(2, 10)).chain(refused).collect());
+    for epoch in 2..4 {
+        node.wait(2 * SECOND);
+        assert_eq!(node.status().ready, 31);
+        node.turns(vec![node.elected(epoch)]);
+    }
+    node.publish(1);
+    node.wait(2 * SECOND);
+    assert!(node.status().ready < 31, "the refusals have filled the log");
+}
+
+#[test]
 fn a_burst_is_trimmed_to_the_size_limit_before_the_next_periodic_check() {
     let mut node = Node::new(Rules { max_bytes: Some(100_000), ..Rules::default() }, small());
     for _ in 0..100 {

@@ -81,6 +81,8 @@ pub(crate) struct Stream {
     /// The bytes of the messages that were committed since that check, if the stream has a size limit.
     growth: u64,
     messages_end: MessagesEnd,
+    /// The end of the last accepted move. All messages up to it were within the size limit.
+    moved_until: Offset,
     /// The removal of all messages below this offset has been proposed.
     kept_from: u64,
 }
@@ -116,7 +118,8 @@ impl Stream {
             retention_checked_at: None,
             grown: true,
             growth: 0,
-            messages_end: MessagesEnd::Inherited,
+            messages_end: MessagesEnd::InLastPart,
+            moved_until: Offset(0),
             kept_from: 0,
             common,
         }
@@ -200,7 +203,11 @@ impl Stream {
                 if session.kind == SessionKind::Move {
                     moves::into_stream(terms.get_or_insert_default(), &messages, &self.rules, log);
                 }
+                let start = log.replica.next_offset();
                 log.propose(Proposal::Publish { session, floor, prev, messages, terms });
+                if session.kind == SessionKind::Move && log.replica.next_offset() > start {
+                    self.moved_until = log.replica.next_offset();
+                }
             }
             ToLeader::EndSession { session } => log.end_session(session),
             ToLeader::Named { request, named } => self.common.named_request((from, request, *named), &self.rules, log),
@@ -354,7 +361,8 @@ impl Stream {
             return;
         };
         if !weights.is_empty() {
-            self.messages_end = MessagesEnd::Advanced;
+            let is_moved = queue_state.next_offset() <= self.moved_until;
+            self.messages_end = if is_moved { MessagesEnd::InLastPart } else { MessagesEnd::Advanced };
         }
         if let Some(entry) = entry.filter(|_| readers.has_reader_at_end() || self.fetches.is_active()) {
             self.pages.append(index, &entry, budget, settings);
@@ -381,8 +389,7 @@ impl Stream {
             self.resume_late(log, &cluster.settings);
             self.retain(log, cluster);
         }
-        for (consumer, standing) in self.subscribers.elect(cluster.now, &cluster.live, cluster.settings.reattach_grace)
-        {
+        for (consumer, standing) in self.subscribers.elect(cluster.now, &cluster.live, cluster.reattach_grace()) {
             self.common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
         }
         // Fetches also serve operators and the broker itself, so the protocols apply a pause to theirs.

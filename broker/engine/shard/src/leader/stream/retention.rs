@@ -100,8 +100,10 @@ impl Expiry {
 /// what follows: refusals, stored offsets, the starts of epochs, and uncommitted entries, which may still be lost.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum MessagesEnd {
-    /// This leader has committed no message, so it knows only in which part of the log the last one is.
-    Inherited,
+    /// The part of the log with the last message does not count. Either this leader has committed no message and knows
+    /// only that part, or the message was moved. A move fits when it is accepted, but the refusals of other moves and
+    /// any other records may still join its entry.
+    InLastPart,
     /// Messages were committed in this turn.
     Advanced,
     /// At this value of `Replica::applied_bytes`.
@@ -114,7 +116,7 @@ impl MessagesEnd {
         let bytes_from = |offset| replica.parts(Offset(offset)).next().map_or(0, |(_, bytes, _)| bytes);
         let uncommitted = bytes_from(0).saturating_sub(replica.log_bytes());
         match self {
-            Self::Inherited => bytes_from(replica.queue_state().next_offset().0.saturating_sub(1)),
+            Self::InLastPart => bytes_from(replica.queue_state().next_offset().0.saturating_sub(1)),
             Self::Advanced => uncommitted,
             Self::At(end) => uncommitted + replica.applied_bytes().saturating_sub(end),
         }
