@@ -173,7 +173,7 @@ fn print_shortfalls(shortfalls: &Shortfalls) -> Result<(), CliError> {
     }
     for (queue, time) in ended {
         output::say(&format!(
-            "warning: {queue} is complete only up to {}: a deletion, a policy change or a lossy takeover followed",
+            "warning: {queue} is complete only up to {}: a deletion, a policy change, a clock error or a lossy takeover followed",
             moment(*time)
         ))?;
     }

@@ -34,6 +34,9 @@ pub struct QueueRequest {
     pub(super) time: u64,
     /// The head includes everything that was confirmed at this time.
     pub(super) complete_at: u64,
+    /// The cluster's clock was set back before `time`, so timestamps up to this one may be postdated; otherwise 0.
+    #[serde(default)]
+    pub(super) repeated_until: u64,
 }
 
 /// The request for some messages of a queue, as its contents state it.

@@ -137,6 +137,7 @@ impl<'a> Controller<'a> {
         if self.marker.manifests.is_empty() {
             return Ok(());
         }
+        self.marker.observe_clock(now, 2 * millis(self.node.archiver.settings().interval));
         self.advance(&reports, now);
         self.update_references(&reports, now);
         self.bucket.put(&self.marker.key(), document::encode(&self.marker)).await?;
@@ -219,7 +220,7 @@ impl<'a> Controller<'a> {
         let (node, has_begun) = (self.node.clone(), !self.marker.manifests.is_empty());
         self.marker.name = globals::cluster_name(&*node.cluster);
         let (name, first_new) = (self.marker.name.clone(), self.marker.next_queue);
-        let export = tokio::task::spawn_blocking(move || {
+        let export = warren_tasks::spawn_blocking(move || {
             // The state includes the entries up to the first index, and none after the second one.
             let applied = *node.membership.applied().borrow();
             let catalog = node.cluster.catalog();

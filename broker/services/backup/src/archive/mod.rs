@@ -13,6 +13,7 @@
 
 mod contents;
 mod controller;
+mod cut;
 mod declarations;
 mod document;
 mod heads;

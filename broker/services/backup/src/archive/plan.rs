@@ -59,11 +59,13 @@ impl Backups {
             let last: Manifest = document::get_either(bucket, &last.key(marker.cluster)).await?;
             vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
         }
+        let repeated_until = marker.repeated_until(time);
         let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
             let is_dropped = vouched.as_ref().is_some_and(|vouched| !vouched.contains(&id));
             let complete_at = later.first().filter(|_| is_dropped).map_or(time, |next| next.point);
             let head = heads.remove(&id).or_else(|| is_dropped.then(Head::default));
-            let request = QueueRequest { cluster: marker.cluster, queue: id, kind, head, time, complete_at };
+            let request =
+                QueueRequest { cluster: marker.cluster, queue: id, kind, head, time, complete_at, repeated_until };
             ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
         });
         let (cluster, definitions) = (manifest.cluster, manifest.definitions);

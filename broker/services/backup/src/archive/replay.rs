@@ -13,9 +13,10 @@ use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
 use warren_replication::record::{Entry, Record};
-use warren_replication::types::{Index, QueueId};
+use warren_replication::types::{Index, QueueId, is_ahead};
 
 use super::contents::QueueRequest;
+use super::cut::Cut;
 use super::heads::Head;
 use super::{ArchiveError, CLOCK_MARGIN, rfc3339, unless_lost};
 
@@ -70,7 +71,7 @@ impl<'a> Entries<'a> {
 #[derive(Default)]
 pub(super) struct Past {
     pub(super) replay: Replay,
-    /// The latest time of the replayed entries. That of the state may be from a clock error before its checkpoint.
+    /// The latest time of the replayed entries, up to the requested one. That of the state may be postdated.
     time: u64,
     /// No earlier entry has a live message.
     pub(super) needed: Index,
@@ -87,11 +88,13 @@ impl Past {
         Self { replay, time, needed: checkpoint.needed, ..Self::default() }
     }
 
-    /// Applies an entry that is not after the requested `time`.
-    fn apply(&mut self, mut entry: Entry, time: u64) {
-        // Copied messages keep their original times, so an entry may be later than it says.
-        self.time = self.time.max(entry.time);
-        if self.time > time.saturating_sub(CLOCK_MARGIN) {
+    /// Applies an entry of the state at `time`. Its settles and positions apply only if it is before the margin.
+    fn apply(&mut self, mut entry: Entry, time: u64, is_before_margin: bool) {
+        if entry.time <= time {
+            // Copied messages keep their original times, so an entry may be later than it says.
+            self.time = self.time.max(entry.time);
+        }
+        if !is_before_margin {
             let is_position = |record: &Record| matches!(record, Record::Note(Note::Position { .. }));
             self.has_earlier_positions |= entry.records.iter().any(is_position);
             entry.records.retain(|record| !is_position(record) && !matches!(record, Record::Settle { .. }));
@@ -101,20 +104,29 @@ impl Past {
 }
 
 pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
-    let &QueueRequest { queue, time, complete_at, .. } = request;
+    let &QueueRequest { queue, time, complete_at, repeated_until, .. } = request;
     let mut past = start(bucket, request, head).await?;
     let applied = past.replay.state().applied().index;
     let last = reach(head, applied);
     let mut entries = Entries::new(bucket, queue, &head.runs, applied.next(), last);
+    let mut cut: Option<Cut> = None;
+    let mut previous_time = past.time;
     while let Some((index, entry)) = entries.next().await? {
         let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
         let entry = Entry::decode(&entry).map_err(damaged)?;
-        if entry.time > time {
+        if cut.is_none() && past.time.max(entry.time) > time.saturating_sub(CLOCK_MARGIN) {
+            cut = Some(Cut::find(bucket, queue, &head.runs, (index, last), time).await?);
+        }
+        if entry.time > time && cut.is_some_and(|cut| index > cut.published) {
+            // If the log does not show the correction of a known clock error, this entry may be from before it.
+            let is_corrected = is_ahead(past.replay.state().time(), previous_time.min(entry.time));
+            let may_be_postdated = entry.time <= repeated_until && !is_corrected;
             // An unclean election may have dropped entries from before the time.
-            let ends_at = entry.is_unclean_start().then_some(past.time);
+            let ends_at = (may_be_postdated || entry.is_unclean_start()).then_some(past.time);
             return Ok(Past { ends_at, damage: entries.damage, ..past });
         }
-        past.apply(entry, time);
+        previous_time = entry.time;
+        past.apply(entry, time, cut.is_none_or(|cut| index <= cut.settled));
     }
     let end = past.time.max(if last < head.end { 0 } else { complete_at });
     Ok(Past { ends_at: (end < time).then_some(end), damage: entries.damage, ..past })
@@ -188,26 +200,5 @@ async fn load(bucket: &Bucket, key: &CheckpointKey) -> Result<Past, BucketError>
 }
 
 #[cfg(test)]
-mod tests {
-    use warren_replication::message::SettleReason;
-
-    use super::*;
-
-    fn entry(time: u64, messages: u32, records: Vec<Record>) -> Entry {
-        let (position, first_offset, committed) = Default::default();
-        Entry { position, first_offset, time, messages, expiring: false, committed, records }
-    }
-
-    #[test]
-    fn a_clock_error_before_the_checkpoint_does_not_bring_back_settled_messages() {
-        let mut replay = Replay::default();
-        replay.apply(&entry(86_400_000, 2, Vec::new()));
-        let (at, needed) = Default::default();
-        let mut past = Past::of_checkpoint(replay, ArchivedCheckpoint { at, time: 10_000, needed });
-        for (offset, time) in [(0, 20_000), (1, 29_000)] {
-            let settle = Record::Settle { reason: SettleReason::Acked, ranges: vec![(offset, offset)] };
-            past.apply(entry(time, 0, vec![settle]), 30_000);
-        }
-        assert_eq!((past.replay.state().live().first(), past.time), (Some(1), 29_000));
-    }
-}
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,118 @@
+//! Finds where a log ends at a past time. After a clock error, its timestamps do not ascend (§6.12), so the order of the
+//! log decides: an entry is no later than any entry that follows it.
+
+use warren_bucket::{Bucket, BucketError, EntriesKey};
+use warren_membership::clock;
+use warren_replication::archive::Run;
+use warren_replication::record::{Entry, Record};
+use warren_replication::types::{Index, QueueId, SessionKind, is_ahead};
+
+use super::CLOCK_MARGIN;
+use super::replay::Entries;
+
+/// The number of objects per listing.
+const PAGE: usize = 1_000;
+
+/// The end of a log at a past time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cut {
+    /// The last entry whose settles and positions apply.
+    pub(super) settled: Index,
+    /// The last entry whose messages are restored.
+    pub(super) published: Index,
+}
+
+impl Cut {
+    /// Finds the cut among the entries from `first` to `last`. The earlier ones precede the margin before `time`.
+    ///
+    /// The keys of objects have their first and last timestamps. Only the objects around the cut are read, and those
+    /// whose keys show that the clock was set back.
+    pub(super) async fn find(
+        bucket: &Bucket,
+        queue: QueueId,
+        runs: &[Run],
+        (first, last): (Index, Index),
+        time: u64,
+    ) -> Result<Self, BucketError> {
+        let cut = Self { settled: first.before(), published: first.before() };
+        let mut search = Search { time, cut, next_time: None, is_next_postdated: false };
+        let mut from = first;
+        // A short error may begin in one object and end within the next one, whose key does not show it.
+        let mut follows_candidate = false;
+        for run in runs {
+            let end = run.last.min(last);
+            from = from.max(run.first);
+            while from <= end {
+                let objects = bucket.objects(queue, run.writer, from, PAGE).await?;
+                for object in &objects {
+                    let until = object.last.min(end);
+                    let is_candidate = search.is_candidate(object);
+                    if std::mem::replace(&mut follows_candidate, is_candidate) || is_candidate {
+                        search.read(Entries::new(bucket, queue, runs, from, until)).await?;
+                    }
+                    from = until.next();
+                }
+                if objects.len() < PAGE {
+                    break;
+                }
+            }
+        }
+        search.compare_next(clock::wall(), last);
+        Ok(search.cut)
+    }
+}
+
+/// Times are in milliseconds since 1970.
+struct Search {
+    time: u64,
+    cut: Cut,
+    /// The timestamp that follows the last one up to `time`.
+    next_time: Option<u64>,
+    is_next_postdated: bool,
+}
+
+impl Search {
+    fn is_candidate(&self, object: &EntriesKey) -> bool {
+        object.last_time < object.first_time || self.next_time.is_none_or(|next| object.first_time < next)
+    }
+
+    /// Skips lost and damaged entries. The replay reports those that it needs.
+    async fn read(&mut self, mut entries: Entries<'_>) -> Result<(), BucketError> {
+        while let Some((_, bytes)) = entries.next().await? {
+            if let Ok(entry) = Entry::decode(&bytes) {
+                self.observe(&entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, entry: &Entry) {
+        let index = entry.position.index;
+        // Copied messages keep their original times, which say nothing about earlier entries.
+        let is_copy =
+            |it: &Record| matches!(it, Record::Publish { session, .. } if session.kind == SessionKind::Restore);
+        let has_clock_time = !entry.records.iter().any(is_copy);
+        if entry.time > self.time {
+            self.next_time.get_or_insert(entry.time);
+            if has_clock_time {
+                self.compare_next(entry.time, index.before());
+            }
+        } else if has_clock_time || self.next_time.is_none() {
+            self.cut.published = index;
+            self.next_time = None;
+            self.is_next_postdated = false;
+        }
+        if has_clock_time && entry.time <= self.time.saturating_sub(CLOCK_MARGIN) {
+            self.cut.settled = index;
+        }
+    }
+
+    /// Compares the entries after the cut with a reading of the clock that followed the entry `last`. If they are
+    /// postdated, they may precede the time, so their messages are restored.
+    fn compare_next(&mut self, reading: u64, last: Index) {
+        if !self.is_next_postdated && self.next_time.is_some_and(|next| is_ahead(next, reading)) {
+            self.cut.published = last;
+            self.is_next_postdated = true;
+        }
+    }
+}
