@@ -1,5 +1,5 @@
-//! The part of the controller that moves replicas. It runs on every node and acts only on the Raft leader. It has a
-//! separate task, so that planning never delays an election.
+//! The part of the controller that moves replicas and returns leaders. It runs on every node and acts only on the Raft
+//! leader. It has a separate task, so that planning never delays an election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use tokio::time::{Instant, timeout};
 use warren_catalog::balance::{Balance, Conditions, Planner, Round, Scope, Weights, next_steps};
-use warren_catalog::{Capability, Command};
+use warren_catalog::{Capability, Command, Node};
 use warren_replication::types::{NodeId, Process};
 
 use crate::clock;
@@ -21,6 +21,9 @@ use crate::runtime::scan;
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for a change of the catalog or of the Raft membership. The next pass retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// At most this many displaced leaders return per interval, so that few queues pause at a time.
+const MAX_RETURNS: usize = 16;
+const RETURN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The observed liveness of the other nodes. Followers track it too, so that the timers survive a change
 /// of the controller.
@@ -29,15 +32,30 @@ struct Observations {
     /// When `live` last changed.
     stable_since: Instant,
     down_since: BTreeMap<NodeId, Instant>,
+    /// Since when each live process has been undrained and without an alarm or a faulty connection.
+    healthy_since: BTreeMap<Process, Instant>,
+    /// When this node last looked for leaders to return.
+    returned_at: Instant,
 }
 
 impl Observations {
+    fn new() -> Self {
+        Self {
+            live: BTreeSet::new(),
+            stable_since: Instant::now(),
+            down_since: BTreeMap::new(),
+            healthy_since: BTreeMap::new(),
+            returned_at: Instant::now(),
+        }
+    }
+
     fn update(&mut self, core: &Core) -> Conditions {
         let mut conditions = conditions(core);
         if conditions.live != self.live {
             self.live.clone_from(&conditions.live);
             self.stable_since = Instant::now();
         }
+        self.update_health(core, &conditions);
         let since = |node| (node, self.down_since.get(&node).copied().unwrap_or_else(Instant::now));
         let state = core.catalog.state();
         let down = state.nodes().filter(|node| !self.live.contains(&node.process)).map(|node| since(node.id()));
@@ -50,6 +68,34 @@ impl Observations {
         conditions.rebuild_after = core.config.balancing.rebuild_after.map(millis);
         conditions.stable_for = millis(self.stable_since.elapsed());
         conditions
+    }
+
+    fn update_health(&mut self, core: &Core, conditions: &Conditions) {
+        let health = core.health.latest();
+        let state = core.catalog.state();
+        let is_healthy = |process: &&Process| {
+            state.node(process.node).is_some_and(Node::is_willing)
+                && !conditions.alarmed.contains(&process.node)
+                && health.assessment.apart.iter().all(|(node, _)| *node != process.node)
+        };
+        let since =
+            |process: &Process| (*process, self.healthy_since.get(process).copied().unwrap_or_else(Instant::now));
+        self.healthy_since = conditions.live.iter().filter(is_healthy).map(since).collect();
+    }
+
+    /// The next handovers to nodes whose fault has been over for long enough. None start during a rolling restart.
+    fn next_returns(&mut self, core: &Core) -> Option<Command> {
+        let delay = core.config.balancing.return_leaders_after?;
+        if self.stable_since.elapsed() < delay || self.returned_at.elapsed() < RETURN_INTERVAL {
+            return None;
+        }
+        self.returned_at = Instant::now();
+        let healthy = self.healthy_since.iter().filter(|(_, since)| since.elapsed() >= delay);
+        let healthy = healthy.map(|(process, _)| *process).collect();
+        let state = core.catalog.state();
+        let command = scan(&state, |state| state.next_returns(&healthy, MAX_RETURNS))?;
+        tracing::info!(displaced = state.displaced_leaders(), "returning leaders to nodes that have recovered");
+        Some(command)
     }
 }
 
@@ -80,14 +126,14 @@ pub(crate) async fn weights(core: &Core) -> Weights {
 
 /// Runs the balancer until membership stops.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut seen = Observations { live: BTreeSet::new(), stable_since: Instant::now(), down_since: BTreeMap::new() };
+    let mut seen = Observations::new();
     loop {
         let conditions = seen.update(&core);
         // A node that has just started may not have received gossip from the others yet.
         let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
         let mut is_busy = false;
         if is_informed && !core.is_stopping() && core.catalog.state().supports(Capability::ReplicaMoves) {
-            if let Err(error) = act(&core, &conditions).await {
+            if let Err(error) = act(&core, &conditions, &mut seen).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }
             is_busy = core.catalog.state().balancing().active().len() > 0;
@@ -97,11 +143,15 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-async fn act(core: &Core, conditions: &Conditions) -> Result<(), Denied> {
+async fn act(core: &Core, conditions: &Conditions, seen: &mut Observations) -> Result<(), Denied> {
     let mut commands = scan(&core.catalog.state(), |state| next_steps(state, conditions));
     commands.extend(next_round(core, conditions).await.map(Command::Balance));
     commands.extend(automatic_start(core, conditions).await.map(Command::Balance));
     commands.extend(next_dismissal(core).map(Command::Balance));
+    // A rebalance that starts in this pass has planned with the present leaders.
+    if commands.is_empty() {
+        commands.extend(seen.next_returns(core));
+    }
     if !commands.is_empty() {
         log(core, &commands);
         with_timeout(core.commit(commands)).await?;

@@ -46,7 +46,7 @@ pub struct MembershipConfig {
     pub trust: Trust,
     /// Intervals and timeouts.
     pub timing: Timing,
-    /// When this node, as the controller, moves replicas automatically.
+    /// When this node, as the controller, moves replicas and leaders automatically.
     pub balancing: BalancingSettings,
 }
 
@@ -57,6 +57,8 @@ pub struct BalancingSettings {
     pub automatic: Option<AutomaticRebalance>,
     /// How long a node may be down before its replicas are rebuilt elsewhere.
     pub rebuild_after: Option<Duration>,
+    /// How long a fault must be over before the leaders that it has displaced return.
+    pub return_leaders_after: Option<Duration>,
 }
 
 /// The conditions for a rebalance after a node has joined.
@@ -129,29 +131,7 @@ impl Timing {
     pub(crate) fn renewal(&self) -> Duration {
         self.lease / 3
     }
-
-    /// An upper bound on a lease's duration as measured by any other clock in the cluster, from a time at or after its
-    /// request was sent: L·(1+ρ)/(1−ρ) (§6.7).
-    #[must_use]
-    pub fn lease_elsewhere(&self) -> Duration {
-        self.lease.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
-    }
 }
 
 /// The [tick](crate::clock::tick) of membership's periodic tasks. It coincides with the renewal of a default lease.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
-
-/// ρ of §6.7: the largest relative error in the rate of a node's clock.
-pub const CLOCK_DRIFT: f64 = 0.01;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_remote_lease_duration_allows_for_clock_drift() {
-        let timing = Timing::default();
-        assert!(timing.lease_elsewhere() > timing.lease);
-        assert!(timing.lease_elsewhere() < timing.lease.mul_f64(1.03));
-    }
-}

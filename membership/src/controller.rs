@@ -36,6 +36,8 @@ struct LeaderState {
     dropped: BTreeSet<Process>,
     /// Queues without a leader, and when this node first observed that.
     down: BTreeMap<QueueId, Instant>,
+    /// Nodes that are slow, and when this node first observed that.
+    slow: BTreeMap<NodeId, Instant>,
     /// Processes that gossip has lost, and when this node first observed that.
     lost: BTreeMap<Process, Instant>,
     /// The names of the dead nodes in the last log message.
@@ -68,6 +70,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                     since: Instant::now(),
                     dropped: BTreeSet::new(),
                     down: BTreeMap::new(),
+                    slow: BTreeMap::new(),
                     lost: BTreeMap::new(),
                     last_logged: String::new(),
                 });
@@ -109,7 +112,7 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
         });
         // Does not wait for all lease holders to apply the commands, because a dead holder would delay the next pass.
         // That pass also repeats any decision that failed.
-        match tokio::time::timeout(PROPOSAL_TIMEOUT, core.commit(commands)).await {
+        match core.delays.timeout(PROPOSAL_TIMEOUT, core.commit(commands)).await {
             Ok(Ok(_)) => {
                 leadership.dropped.extend(view.departed);
                 if let Some(nodes) = elected {
@@ -141,7 +144,7 @@ fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<P
     // take them out of the in-sync sets although they have every message.
     let crashed = confirmed_dead.iter().filter(|it| core.catalog.state().is_registered(it)).map(|it| it.node).collect();
     let sees_majority = core.sees_majority_without(&crashed);
-    let Assessment { mut impaired, apart, .. } = health.assessment.clone();
+    let Assessment { mut impaired, apart, severed, .. } = health.assessment.clone();
     // The controller is not down, whatever it lacks.
     impaired.entry(core.process).and_modify(|own| *own = Impairment::CutOff.min(*own));
     let is_down =
@@ -152,7 +155,7 @@ fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<P
     let absent = state.nodes().map(|node| node.process).filter(|process| sees_majority && !live.contains(process));
     // One detector interval after this node's election, every absent process counts as dead (§6.1). Until then, only
     // those do that a majority found dead, or that this node saw alive and then lost.
-    let settled = leadership.since.elapsed() >= core.config.timing.detector();
+    let settled = core.delays.has_passed(leadership.since + core.config.timing.detector());
     let dead: BTreeSet<Process> = absent
         .filter(|process| settled || is_down(process) || (seen_alive.contains(process) && core.liveness.lost(process)))
         .collect();
@@ -163,9 +166,12 @@ fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<P
     }
     let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     let down = leadership.down.iter().map(|(id, since)| (*id, millis(since.elapsed()))).collect();
+    let slow_since = |node| (node, leadership.slow.get(&node).copied().unwrap_or_else(Instant::now));
+    leadership.slow = state.slow_nodes().map(slow_since).collect();
+    let slow = leadership.slow.iter().map(|(node, since)| (*node, millis(since.elapsed()))).collect();
     let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis);
     let readable = core.gossip().map_or(0, |gossip| gossip.readable(state.nodes().map(|node| node.process)));
-    View { live, dead, departed, down, time, readable, apart, impaired }
+    View { live, dead, departed, down, time, readable, apart, severed, slow, impaired }
 }
 
 /// The dead processes whose queues are to be deleted now (§6.13). The evidence is that gossip, which any node relays, has
@@ -180,8 +186,11 @@ fn departed(
     let since = |process: &Process| (*process, leadership.lost.get(process).copied().unwrap_or_else(Instant::now));
     leadership.lost = lost.map(since).collect();
     leadership.dropped.retain(|process| leadership.lost.contains_key(process));
+    // A silent process closes its connections only after its lease has ended.
+    let grace =
+        core.config.timing.absence_grace + Duration::from_micros(core.catalog.lease_extension().borrow().awaited);
     let is_gone = |process: &Process, since: &Instant| {
-        health.presence(process.node) == Presence::Closed || since.elapsed() >= core.config.timing.absence_grace
+        health.presence(process.node) == Presence::Closed || since.elapsed() >= grace
     };
     let gone = leadership.lost.iter().filter(|(process, since)| is_gone(process, since)).map(|(process, _)| *process);
     gone.filter(|process| !leadership.dropped.contains(process)).collect()

@@ -27,6 +27,7 @@ mod balancer;
 mod cluster_time;
 mod controller;
 mod core;
+mod delays;
 mod discovery;
 mod elections;
 mod endpoints;
@@ -314,6 +315,22 @@ impl Membership {
         self.inner.core.lease.subscribe()
     }
 
+    /// Waits for a lease that is requested after this call. The node has then applied all earlier changes (§6.7).
+    pub fn next_renewal(&self) -> impl Future<Output = ()> + Send + use<> {
+        let now = clock::now();
+        let mut start = self.inner.core.lease_start.subscribe();
+        async move {
+            // This fails only when the node stops.
+            let _ = start.wait_for(|start| *start >= Some(now)).await;
+        }
+    }
+
+    /// The time to add to timeouts while this node or its cluster is slow (§6.14); otherwise zero.
+    #[must_use]
+    pub fn allowance(&self) -> Duration {
+        self.inner.core.delays.allowance()
+    }
+
     /// The end of this node's last lease, if it has none now.
     #[must_use]
     pub fn expired_lease(&self) -> Option<Moment> {
@@ -349,6 +366,12 @@ impl Membership {
     #[must_use]
     pub fn may_be_cut_off(&self) -> bool {
         self.inner.core.may_be_cut_off()
+    }
+
+    /// How long the cluster may take to find that a node or a link has failed.
+    #[must_use]
+    pub fn verdict_timeout(&self) -> Duration {
+        self.inner.core.verdict_timeout()
     }
 
     /// Whether a majority may be serving clients without this node. It is not if too many nodes have stopped or lack a lease.

@@ -123,6 +123,11 @@ capabilities! {
     FORMAT_6 => {
         MoveSessions "Sessions of an operator's moves, whose messages a leader refuses instead of removing others.",
         PolicyMatching "A policy can skip the queues whose type lacks one of its keys, as in RabbitMQ.",
+        StarvedNodes "The catalog records CPU starvation as an impairment.",
+        LeaseExtensions "The catalog lengthens all leases while the cluster is slow.",
+        SpareCopies "A bypass of slow replicas keeps a majority in sync, and at least two.",
+        Depositions "A deposed leader leaves the in-sync set.",
+        LeaderHomes "The catalog records the nodes that leaders were displaced from.",
         ReturnsFirst "Quorum queues of RabbitMQ 4.3 note the order of their returned messages.",
     }
 }

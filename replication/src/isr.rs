@@ -152,10 +152,10 @@ impl InSync {
         }
     }
 
-    /// Makes commits wait briefly for a mirror that has nearly caught up.
-    pub(crate) fn join(&mut self, member: Member, settings: &Settings, now: Moment) {
+    /// Makes commits wait for a mirror that has nearly caught up, for up to `wait` microseconds.
+    pub(crate) fn join(&mut self, member: Member, wait: u64, now: Moment) {
         if self.joining.is_none() && now >= self.cooldown_until {
-            self.joining = Some((member, now.plus_micros(settings.mirror_timeout / 4)));
+            self.joining = Some((member, now.plus_micros(wait)));
         }
     }
 

@@ -298,7 +298,7 @@ impl Leader {
         if state.settings.gather_bytes > 0 {
             self.pace.sealed(position.index, now);
         }
-        self.append_times.push(position.index, now, state.settings.mirror_timeout);
+        self.append_times.push(position.index, now, state.mirror_timeout());
         for mirror in self.mirrors.values_mut() {
             mirror.replicate(state, now, out);
         }
@@ -419,7 +419,7 @@ impl Leader {
         now: Moment,
         out: &mut Vec<Action>,
     ) -> Result<(), DiskStalled> {
-        if state.disk.oldest_wait(now) >= state.settings.disk_stall_timeout {
+        if state.disk.oldest_wait(now).saturating_sub(state.allowance) >= state.settings.disk_stall_timeout {
             return Err(DiskStalled);
         }
         self.in_sync.on_tick(&state.settings, now, out);
@@ -529,6 +529,7 @@ impl Leader {
                 _ if mirror.is_suspended(state) => MirrorState::Waiting,
                 Phase::Comparing { .. } => MirrorState::Comparing,
                 Phase::Installing { .. } => MirrorState::Installing,
+                Phase::Streaming if self.is_bypassed(mirror, state, now) => MirrorState::Bypassed,
                 Phase::Streaming if mirror.is_current(last) => MirrorState::Current,
                 Phase::Streaming if mirror.durable.is_none() => MirrorState::Comparing,
                 Phase::Streaming => MirrorState::CatchingUp,

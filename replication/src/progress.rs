@@ -144,6 +144,16 @@ impl Progress {
         self.last_contact = Moment(0);
     }
 
+    /// Whether the whole log has been sent, so that only the mirror's reports are outstanding.
+    pub(crate) fn was_sent_all(&self, last: Index) -> bool {
+        self.next > last && self.phase == Phase::Streaming
+    }
+
+    /// Whether the catalog keeps the mirror out of the in-sync set (§6.13).
+    pub(crate) fn is_avoided(&self, state: &ReplicaState) -> bool {
+        self.process.is_some_and(|process| state.avoided.contains(&process))
+    }
+
     /// Whether the mirror has reported the whole log as durable.
     pub(crate) fn is_current(&self, last: Index) -> bool {
         self.durable == Some(last) && self.phase == Phase::Streaming

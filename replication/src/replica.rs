@@ -135,10 +135,17 @@ impl Replica {
         self.state.is_stream = is_stream;
     }
 
-    /// Sets the mirrors that a leader must not add to the in-sync set, because their nodes are impaired (§6.13). It takes
-    /// effect with the next assignment.
-    pub fn avoid(&mut self, mirrors: Vec<Process>) {
-        self.state.avoided = mirrors.into();
+    /// Sets the mirrors that a leader must not add to the in-sync set, because their nodes are impaired, and the number of
+    /// members that it keeps even if they are slow (§6.13). Both take effect with the next assignment.
+    pub fn set_bypass(&mut self, avoided: Vec<Process>, floor: u32) {
+        self.state.avoided = avoided.into();
+        self.state.bypass_floor = floor;
+    }
+
+    /// Sets the microseconds by which mirrors and the disk may exceed their timeouts, because the cluster is slow (§6.14).
+    #[inline]
+    pub fn set_allowance(&mut self, allowance: u64) {
+        self.state.allowance = allowance;
     }
 
     /// On a leader: the current counters, and the last ones in the log.

@@ -42,8 +42,11 @@ pub(crate) struct ReplicaState {
     pub(crate) is_stream: bool,
     /// Whether entries must stay unchanged until they are archived (§7.2).
     pub(crate) is_archiving: bool,
-    /// See [`crate::Replica::avoid`].
+    /// See [`crate::Replica::set_bypass`].
     pub(crate) avoided: Box<[Process]>,
+    pub(crate) bypass_floor: u32,
+    /// See [`crate::Replica::set_allowance`].
+    pub(crate) allowance: u64,
     /// The epoch in which this replica began to copy its leader's log from the start, until it has caught up.
     pub(crate) copying_since: Option<Epoch>,
     /// The highest epoch that this replica has seen (§5.1).
@@ -84,6 +87,8 @@ impl ReplicaState {
             is_stream: false,
             is_archiving: recovery.queue_state.archive().is_some(),
             avoided: Box::default(),
+            bypass_floor: 0,
+            allowance: 0,
             copying_since: None,
             known: recovery.epoch.max(recovery.log.last().epoch),
             stored_epoch: recovery.epoch,
@@ -100,6 +105,11 @@ impl ReplicaState {
             received: recovery.received,
             received_write: 0,
         }
+    }
+
+    /// How long a connected mirror may lack an entry, in microseconds (§4.4).
+    pub(crate) fn mirror_timeout(&self) -> u64 {
+        self.settings.mirror_timeout + self.allowance
     }
 
     /// The time of an entry that is appended at the current event, in milliseconds since 1970.

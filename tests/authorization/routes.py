@@ -509,7 +509,7 @@ WARREN_ONLY = [
     post("standby/definitions", None, ADMINISTRATORS, success="400"),
 
     *(get(f"local/{path}", NODES_ONLY) for path in (
-        "clients?kind=connections&of=all", "exchanges", "queues", "node", "timeline", "reach", "links", "standby",
+        "clients?kind=connections&of=all", "exchanges", "queues", "node", "timeline", "reach", "links", "standby", "bypassed",
         "traces?vhost=theirs-vhost&id=theirs-traced-message",
         "connection-names?numbers=" + ",".join(map(str, range(20))),
         "scheduled?vhost=$vhost&exchange=$delayed-exchange", "groups?vhost=$vhost&name=$queue", "consumer-groups",

@@ -42,6 +42,8 @@ pub(crate) struct Catalog {
     lost: Vec<(usize, BTreeSet<&'static str>)>,
     /// Since when (µs) each queue has had no leader.
     down: BTreeMap<QueueId, u64>,
+    /// Since when (µs) each node has been slow.
+    slow: BTreeMap<NodeId, u64>,
     /// Since when (µs) each node has been dead.
     dead: BTreeMap<NodeId, u64>,
     nonce: u64,
@@ -133,6 +135,7 @@ impl Catalog {
             Change::Queue(queue) => self.info(state, *queue).map(Input::Queue),
             Change::QueueDeleted { queue, .. } => Some(Input::Deleted(*queue)),
             Change::Node(node, _, boot) => Some(Input::Registered(*node, *boot)),
+            Change::LeaseExtension => Some(Input::LeaseExtension(state.lease_extension())),
             _ => None,
         };
         changes.iter().filter_map(input).collect()
@@ -143,7 +146,7 @@ impl Catalog {
         let boots = state.nodes().map(|node| Input::Registered(node.process.node, node.process.boot));
         let lost = self.lost.last().map(|(_, lost)| Self::lost(lost));
         let queues = state.queues().filter_map(|(queue, _)| self.info(state, queue)).map(Input::Queue);
-        boots.chain(lost).chain(queues).collect()
+        boots.chain(lost).chain([Input::LeaseExtension(state.lease_extension())]).chain(queues).collect()
     }
 
     fn info(&self, state: &State, queue: QueueId) -> Option<QueueInfo> {
@@ -164,6 +167,7 @@ impl Catalog {
             assignment,
             handover,
             avoided: state.avoided(state.queue(queue)?),
+            bypass_floor: state.bypass_floor(state.queue(queue)?),
             witnesses,
             generation: *generation,
             auto_delete: self.auto_delete,
@@ -240,9 +244,11 @@ impl Catalog {
             self.down.entry(*queue).or_insert(now);
         }
         let down = self.down.iter().map(|(queue, since)| (*queue, (now - since) / 1_000)).collect();
+        self.slow = self.state.slow_nodes().map(|node| (node, self.slow.get(&node).copied().unwrap_or(now))).collect();
+        let slow = self.slow.iter().map(|(node, since)| (*node, (now - since) / 1_000)).collect();
         // No queue here is deleted when a process ends.
-        let (impaired, apart) = (health.impaired.clone(), health.apart.clone());
-        decide(&self.state, &View { live: live.clone(), dead, down, impaired, apart, ..View::default() })
+        let Assessment { impaired, apart, severed, .. } = health.clone();
+        decide(&self.state, &View { live: live.clone(), dead, down, impaired, slow, apart, severed, ..View::default() })
     }
 
     /// The balancer's next steps of moves and of rebuilds on other nodes. `rebuild_after` is in milliseconds.

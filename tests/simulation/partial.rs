@@ -69,3 +69,13 @@ fn they_do_not_without_the_health_model() {
         assert!(!keeps_up(&History { health_period: None, ..history(0, 3, fault.clone()) }), "{fault:?}");
     }
 }
+
+#[test]
+fn mirrors_replace_a_leader_that_reaches_only_nodes_without_a_replica() {
+    let cut = |to| Fault::Block { from: NodeId(1), to: NodeId(to), ms: u64::from(u32::MAX), both_ways: true };
+    for jitter in 0..5 {
+        let mut history = History { nodes: 5, ..history(jitter, 3, cut(2)) };
+        history.faults.push((BEGIN, cut(3)));
+        assert!(keeps_up(&history), "jitter {jitter}");
+    }
+}

@@ -216,8 +216,6 @@ SOAK = [
     Suite("soak-starvation", 'Three nodes serve, and seven start, beside 50 busy threads (MINUTES=30, OPTIONS="--threads 20")', "python",
           [python('replication/busy_machine.py --minutes "${MINUTES:-30}"')], lane="last", in_slice={"MINUTES": "2"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
-    Suite("soak-diagnoses", "Paused nodes raise the alarm for CPU starvation, and no other", "python",
-          [Unittest("replication.diagnoses.Starvation")], lane="last"),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
           [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
@@ -225,6 +223,7 @@ SOAK = [
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
     Suite("partial-failures", "Each partial failure on each role, with three nodes, five nodes and a pair (TOPOLOGIES=…)", "python drills",
           [Unittest("replication.remedies.SlowDisks"),
+           Unittest("replication.diagnoses.Starvation"),
            ("for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
            f'{CHAOS} --partial-failures --topology "$topology" --workloads idle; done')], in_slice={"TOPOLOGIES": "three-nodes"}),
     Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",

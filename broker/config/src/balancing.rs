@@ -10,9 +10,11 @@ use crate::units::{Period, Size};
 pub struct BalancingConfig {
     /// Whether a rebalance starts automatically after a node has joined.
     pub automatic: bool,
-    /// How long no node must have joined, left or restarted before it starts.
+    /// Whether leaders return to their nodes after a fault, a restart or a drain.
+    pub return_leaders: bool,
+    /// How long no node must have joined, left or restarted before either starts.
     pub delay: Period,
-    /// It starts only if a node differs from the mean by more than this many percent.
+    /// The rebalance starts only if a node differs from the mean by more than this many percent.
     pub threshold: u32,
     /// How long a node may be down before its replicas are rebuilt elsewhere; 0 = never.
     pub rebuild_after: Period,
@@ -26,6 +28,7 @@ impl Default for BalancingConfig {
     fn default() -> Self {
         Self {
             automatic: false,
+            return_leaders: true,
             delay: Period::secs(60),
             threshold: 20,
             rebuild_after: Period::secs(30 * 60),

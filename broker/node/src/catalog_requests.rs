@@ -4,10 +4,10 @@
 //! after the loss of a node very many queues have a request each, and repeat it faster than the
 //! catalog can answer all.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -16,7 +16,7 @@ use warren_broker::monitoring::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
 use warren_catalog::{Capability, Command, PartitionCommand};
 use warren_membership::Membership;
-use warren_replication::types::{Assignment, Epoch, Process, QueueId};
+use warren_replication::types::{Assignment, Epoch, Member, Process, QueueId};
 use warren_shard::step::CatalogRequest;
 
 use super::handle::propose;
@@ -85,6 +85,23 @@ fn epoch(request: &CatalogRequest) -> Epoch {
     }
 }
 
+/// Holds back the repeated requests that one fault causes, for a limited time.
+#[derive(Debug, Default)]
+struct Hold {
+    /// The times of the first request and of the latest.
+    requested: Option<(Instant, Instant)>,
+}
+
+impl Hold {
+    /// Records a request, and returns whether it must wait. After a pause of `timeout`, a request belongs to a new fault.
+    fn holds(&mut self, now: Instant, timeout: Duration) -> bool {
+        let ongoing = self.requested.filter(|(_, latest)| now < *latest + timeout);
+        let first = ongoing.map_or(now, |(first, _)| first);
+        self.requested = Some((first, now));
+        now < first + timeout
+    }
+}
+
 /// Proposes what shards request.
 #[derive(Clone)]
 pub(super) struct Proposals {
@@ -93,11 +110,19 @@ pub(super) struct Proposals {
     /// The broker's runtime, on which proposals run.
     runtime: tokio::runtime::Handle,
     wanted: Arc<Mutex<Wanted>>,
+    /// For removals that leave out most replicas of a queue.
+    hold: Arc<Mutex<Hold>>,
 }
 
 impl Proposals {
     pub(super) fn new(membership: Membership, events: Arc<Events>) -> Self {
-        Self { membership, events, runtime: tokio::runtime::Handle::current(), wanted: Arc::default() }
+        Self {
+            membership,
+            events,
+            runtime: tokio::runtime::Handle::current(),
+            wanted: Arc::default(),
+            hold: Arc::default(),
+        }
     }
 
     /// Proposes as many requests as may be proposed at a time.
@@ -123,16 +148,22 @@ impl Proposals {
         self.membership.live().borrow().iter().copied().collect()
     }
 
-    fn awaits_verdict(&self, assignment: &Assignment) -> bool {
-        self.membership.may_be_cut_off(&assignment.replicas)
-            && self.membership.state().supports(Capability::Impairments)
+    /// Whether a removal of mirrors must wait, because the fault may be this node's own.
+    fn awaits_verdict(&self, from: &Assignment, isr: &BTreeSet<Member>) -> bool {
+        if from.isr.is_subset(isr) || !self.membership.state().supports(Capability::Impairments) {
+            return false;
+        }
+        let excludes_majority = self.membership.state().excludes_majority(from, isr);
+        let timeout = self.membership.verdict_timeout();
+        let is_held = excludes_majority && self.hold.lock().holds(Instant::now(), timeout);
+        is_held || self.membership.may_be_cut_off()
     }
 
     /// The command for a request; `None` if it must wait, or this node's catalog shows that it would be refused.
     fn command(&self, queue: QueueId, request: CatalogRequest) -> Option<Command> {
         Some(match request {
             // Mirrors that are missing because this node is cut off must stay in sync, so that they can take over (§6.13).
-            CatalogRequest::Isr { from, isr, .. } if !from.isr.is_subset(&isr) && self.awaits_verdict(&from) => {
+            CatalogRequest::Isr { from, isr, .. } if self.awaits_verdict(&from, &isr) => {
                 return None;
             }
             CatalogRequest::Isr { from, isr, trailing } => {
@@ -210,6 +241,14 @@ mod tests {
 
     fn request(version: u64) -> CatalogRequest {
         CatalogRequest::Resign(Arc::new(Assignment { version: Version(version), ..Assignment::default() }))
+    }
+
+    #[test]
+    fn a_hold_ends_and_starts_again_for_the_next_fault() {
+        let (mut hold, start) = (Hold::default(), Instant::now());
+        let held =
+            [0, 4, 5, 9, 14].map(|second| hold.holds(start + Duration::from_secs(second), Duration::from_secs(5)));
+        assert_eq!(held, [true, true, false, false, true]);
     }
 
     #[test]

@@ -314,6 +314,7 @@ fn balancing(config: &BalancingConfig) -> BalancingSettings {
     let automatic = AutomaticRebalance { delay: config.delay.get(), threshold: f64::from(config.threshold) / 100.0 };
     BalancingSettings {
         automatic: config.automatic.then_some(automatic),
+        return_leaders_after: config.return_leaders.then_some(config.delay.get()),
         rebuild_after: Some(config.rebuild_after.get()).filter(|after| !after.is_zero()),
     }
 }

@@ -137,6 +137,7 @@ fn balance_lines(balance: &BalanceView) -> Vec<String> {
     let advice = if is_notable && is_idle { "; see `warren queues rebalance --dry-run`" } else { "" };
     let measures = measures.map(|(name, value)| format!("{name} {:.0}%", value * 100.0));
     let mut lines = vec![format!("imbalance: {}{advice}", measures.join(", "))];
+    lines.extend((balance.displaced > 0).then(|| format!("displaced leaders: {}", balance.displaced)));
     lines.extend(running.map(|rebalance| format!("rebalancing: {}", rebalance::progress(rebalance))));
     lines.extend(balance.decommissions.iter().map(decommission::progress));
     lines.extend(

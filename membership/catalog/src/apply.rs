@@ -73,6 +73,7 @@ impl State {
             Command::Resign { queue, epoch, version, live, released } => {
                 self.resign(*queue, (*epoch, *version), live, *released, changes)
             }
+            Command::Depose { queue, epoch, version, live } => self.depose(*queue, (*epoch, *version), live, changes),
             Command::LimitVhost { name, limits } => self.limit_vhost(name, limits.with(Quota::default()), changes),
             Command::LimitUser { name, limits } => self.limit_user(name, limits.with(Quota::default()), changes),
             Command::LimitVhostWithQuota { name, limits, quota } => {
@@ -113,6 +114,8 @@ impl State {
             Command::ChangePolicies(change) => self.change_policies(change, changes),
             Command::Identified { id, command } => self.apply_identified(*id, command, changes),
             Command::Attributed { user, command } => self.apply_attributed(user, command, changes),
+            Command::ExtendLeases { by } => Ok(self.extend_leases(*by, changes)),
+            Command::ShortenLeaseWait { version } => Ok(self.shorten_lease_wait(*version, changes)),
             Command::SetImpairments(impairments) => Ok(self.set_impairments(impairments, changes)),
         }
     }

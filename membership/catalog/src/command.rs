@@ -572,4 +572,26 @@ pub enum Command {
         /// The command.
         command: Box<Command>,
     },
+    /// Sets the time that holders add to their leases (§6.7). Since version 11.
+    ExtendLeases {
+        /// The time in microseconds.
+        by: u64,
+    },
+    /// Ends the wait for leases that were longer than the current ones. Since version 11.
+    ShortenLeaseWait {
+        /// The version of the extension whose predecessors have all expired. After a later one, nothing changes.
+        version: u64,
+    },
+    /// Like `Resign`, for a leader that its mirrors cannot reach (§6.13). It also leaves the in-sync set, so that its
+    /// successor does not wait for it. Since version 11.
+    Depose {
+        /// The queue.
+        queue: QueueId,
+        /// Must be the queue's current epoch.
+        epoch: Epoch,
+        /// Must be the queue's current version.
+        version: Version,
+        /// The processes that may be elected.
+        live: Vec<Process>,
+    },
 }

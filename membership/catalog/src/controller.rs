@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use crate::health::Impairment;
+use crate::reach::Reach;
 use crate::{
     Capability, Command, State, next_handovers, next_moves_within_reach, next_reconfiguration, unclean_elections,
 };
@@ -34,6 +35,10 @@ pub struct View {
     pub readable: u32,
     /// See [`Assessment::apart`](crate::health::Assessment::apart).
     pub apart: BTreeSet<(NodeId, NodeId)>,
+    /// See [`Assessment::severed`](crate::health::Assessment::severed).
+    pub severed: BTreeSet<(NodeId, NodeId)>,
+    /// How long each of the [`State::slow_nodes`] has been slow without interruption, in milliseconds.
+    pub slow: BTreeMap<NodeId, u64>,
     /// The live processes that are impaired.
     pub impaired: BTreeMap<Process, Impairment>,
 }
@@ -64,20 +69,24 @@ pub fn decide(state: &State, view: &View) -> Vec<Command> {
             queues: Vec::new(),
         });
     }
-    commands.extend(next_reconfiguration(state, &view.live, MAX_STEPS));
+    let reach = Reach { state, live: &view.live, severed: &view.severed };
+    commands.extend(next_reconfiguration(state, &view.live, MAX_STEPS).into_iter().filter(|it| !reach.is_futile(it)));
     let waited = |id| view.down.get(&id).copied().unwrap_or(0);
     commands.extend(unclean_elections(state, &view.live, waited, view.time));
     commands.extend(next_handovers(state, &view.live, MAX_HANDOVERS));
+    commands.extend(state.relieve_primaries(&view.live, &view.slow));
     commands.extend(state.relieve_leaders(&view.live, MAX_HANDOVERS));
+    commands.extend(reach.depositions(MAX_HANDOVERS));
     commands.extend(next_moves_within_reach(state, &view.live, &view.apart, MAX_HANDOVERS));
     commands
 }
 
 /// The impairments that the catalog should record. That of a process that is neither live nor dead stays.
 fn impairments(state: &State, view: &View) -> BTreeMap<Process, Impairment> {
+    let is_readable = |it: &&Impairment| **it != Impairment::Starved || state.supports(Capability::StarvedNodes);
     let of = |process: Process| match (view.dead.contains(&process), view.live.contains(&process)) {
         (true, _) => Some((process, Impairment::Down)),
-        (false, true) => Some((process, *view.impaired.get(&process)?)),
+        (false, true) => Some((process, *view.impaired.get(&process).filter(is_readable)?)),
         (false, false) => Some((process, state.impairment(process.node)?)),
     };
     state.nodes().filter(|_| state.supports(Capability::Impairments)).filter_map(|node| of(node.process)).collect()

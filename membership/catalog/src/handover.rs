@@ -7,13 +7,12 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use warren_policy::Placement;
+use warren_policy::{Group, Placement};
 use warren_replication::types::{Epoch, NodeId, Process, QueueId};
 
 use super::balance::{Conditions, Planner, Scope, Weights};
 use super::command::Command;
 use super::health::Impairment;
-use super::impairments::should_yield;
 use super::nodes::Node;
 use super::outcome::{Change, Outcome};
 use super::queues::Queue;
@@ -50,7 +49,7 @@ pub struct Led {
 /// get a new primary, and queues are handed over, at most `limit` per node at a time.
 #[must_use]
 pub fn next_handovers(state: &State, live: &BTreeSet<Process>, limit: usize) -> Vec<Command> {
-    let mut commands = state.primaries_to_move(live);
+    let mut commands = state.primaries_to_move(live, |_, primary, _| !state.is_willing(primary));
     let mut moves = Vec::new();
     // The leaders of a decommissioned node move with its replicas, which spares them a second handover.
     let is_decommissioned = |node: &Node| !node.stopping && state.balancing.decommissions().contains_key(&node.id());
@@ -68,33 +67,6 @@ pub fn next_handovers(state: &State, live: &BTreeSet<Process>, limit: usize) -> 
         commands.push(Command::PlanHandovers { moves });
     }
     commands
-}
-
-/// Plans handovers during a partial network partition. Clients on a node that the leader cannot reach have to wait, so
-/// the queue moves to an in-sync member that more nodes can reach. `apart` holds the pairs of nodes with a faulty connection. At
-/// most `limit` handovers per leader are planned at a time. Queues of primary-backup groups stay with their primary.
-#[must_use]
-pub fn next_moves_within_reach(
-    state: &State,
-    live: &BTreeSet<Process>,
-    apart: &BTreeSet<(NodeId, NodeId)>,
-    limit: usize,
-) -> Option<Command> {
-    let unreachable_count = |node: NodeId| apart.iter().filter(|(from, _)| *from == node).count();
-    let mut moves = Vec::new();
-    for process in live.iter().filter(|process| unreachable_count(process.node) > 0) {
-        let Some(led) = state.index.led.get(process) else { continue };
-        let led = led.iter().filter_map(|id| Some((*id, state.queue(*id)?)));
-        let (in_progress, due): (Vec<_>, Vec<_>) = led.partition(|(_, queue)| queue.handover.is_some());
-        let due = due.into_iter().filter(|(_, queue)| queue.plan.group.is_none()).filter_map(|(id, queue)| {
-            let is_reached = |to: &NodeId| !apart.contains(&(process.node, *to)) && state.impairment(*to).is_none();
-            let reached = state.handover_candidates(queue, live).filter(is_reached);
-            let better = reached.filter(|to| unreachable_count(*to) < unreachable_count(process.node));
-            Some((id, queue.assignment.epoch, better.min_by_key(|to| unreachable_count(*to))?))
-        });
-        moves.extend(due.take(limit.saturating_sub(in_progress.len())));
-    }
-    (!moves.is_empty()).then_some(Command::PlanHandovers { moves })
 }
 
 /// Returns the handovers that spread leaders evenly, as far as plans and in-sync sets allow. No replica
@@ -205,17 +177,16 @@ impl State {
         led.filter(stuck).collect()
     }
 
-    /// Returns moves for the groups whose primary should not lead. The next primary is in sync in
-    /// all queues of the group, or else trails within `max-lag` and catches up first (§4.2).
-    fn primaries_to_move(&self, live: &BTreeSet<Process>) -> Vec<Command> {
-        let due =
-            self.groups().filter(|(_, _, primary)| !self.is_willing(*primary) || self.impairment(*primary).is_some());
-        let due = due.filter(|(group, ..)| self.next_primary(group).is_none());
-        let moves = due.filter_map(|(group, settings, primary)| {
-            let own = self.impairment_in(primary, group);
-            let is_better =
-                |node: &Node| !self.is_willing(primary) || should_yield(own, self.impairment_in(node.id(), group));
-            let named = self.listed_nodes(&settings.nodes).filter(|node| is_better(node));
+    /// Returns moves for the groups in which `is_better(group, primary, other)` holds for another node. The next primary is
+    /// in sync in all queues of the group, or else trails within `max-lag` and catches up first (§4.2).
+    pub(super) fn primaries_to_move(
+        &self,
+        live: &BTreeSet<Process>,
+        is_better: impl Fn(&Group, NodeId, NodeId) -> bool,
+    ) -> Vec<Command> {
+        let settled = self.groups().filter(|(group, ..)| self.next_primary(group).is_none());
+        let moves = settled.filter_map(|(group, settings, primary)| {
+            let named = self.listed_nodes(&settings.nodes).filter(|node| is_better(group, primary, node.id()));
             let able: Vec<_> = named.filter(|node| node.is_willing() && live.contains(&node.process)).collect();
             let whole = able.iter().find(|node| self.is_in_sync_in_all(group, &node.process));
             let can_catch_up =
@@ -300,6 +271,7 @@ impl State {
                     && member.is_some_and(|member| assignment.isr.contains(&member))
             });
             if fits {
+                self.note_planned_handover(*id, *to);
                 self.amend(*id, changes, |queue, _| queue.handover = Some(*to));
                 planned += 1;
             }

@@ -1,19 +1,23 @@
-//! The impaired nodes that the controller has recorded, and their effect on leaders and in-sync sets (§6.13).
+//! The impaired nodes that the controller has recorded, and their effect on leaders (§6.13).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_policy::{Group, Plan};
-use warren_replication::types::{Assignment, NodeId, Process, QueueId};
+use warren_policy::{Group, Plan, SlowReplicas};
+use warren_replication::types::{NodeId, Process, QueueId};
 
+use super::bypass::Bypass;
 use super::command::Command;
 use super::health::Impairment;
 use super::nodes::Node;
 use super::outcome::{Change, Outcome};
 use super::policies::Policies;
 use super::queues::Queue;
-use super::replication::set_isr;
 use super::{Capability, State};
+
+/// For how many milliseconds a primary must be slow without interruption before its group switches over. Unlike a
+/// handover, that disconnects clients.
+const SWITCHOVER_AFTER: u64 = 30_000;
 
 /// The part of the state that exists since cluster version 10. It names only registered processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,56 +35,27 @@ impl Impairments {
     }
 
     /// The impairment of a process, unless queues with this plan disregard it.
-    fn under(&self, process: &Process, (vhost, plan): (&str, &Plan), policies: &Policies) -> Option<Impairment> {
+    pub(super) fn under(
+        &self,
+        process: &Process,
+        (vhost, plan): (&str, &Plan),
+        policies: &Policies,
+    ) -> Option<Impairment> {
         let impairment = *self.processes.get(process)?;
-        let name = plan.policy.as_deref().unwrap_or_default();
-        let is_tolerated = impairment.is_serving() && policies.waits_for_slow_replicas(vhost, name)
+        let is_tolerated = impairment.is_serving() && policies.slow_replicas(vhost, plan) == SlowReplicas::Wait
             // Asynchronous replication is meant for slow networks.
             || impairment == Impairment::SlowNetwork && plan.max_lag.is_some();
         (!is_tolerated).then_some(impairment)
     }
 
-    /// See [`State::avoided`].
-    fn avoided(
-        &self,
-        (queue, assignment): (&Queue, &Assignment),
-        nodes: &BTreeMap<NodeId, Node>,
-        policies: &Policies,
-    ) -> Vec<Process> {
-        let is_moving = || assignment.replicas.iter().any(|node| !queue.target.contains(node));
-        let is_exempt = self.processes.is_empty() || queue.plan.max_lag.is_some() || is_moving();
-        let Some(leader) = assignment.leader.filter(|_| !is_exempt) else { return Vec::new() };
-        let impaired = |node: &NodeId| {
-            let process = nodes.get(node)?.process;
-            self.under(&process, (&queue.vhost, &queue.plan), policies).map(|_| process)
-        };
-        let fit = || assignment.isr.iter().filter(|member| impaired(&member.node).is_none());
-        // A leader that is drained or stopping needs a successor, even a slow one.
-        let has_future =
-            nodes.get(&leader.node).is_some_and(Node::is_willing) || fit().any(|it| it.node != leader.node);
-        if !has_future || fit().count() < queue.planned_min().max(assignment.min_in_sync) as usize {
-            return Vec::new();
-        }
-        assignment.replicas.iter().filter(|node| **node != leader.node).filter_map(impaired).collect()
-    }
-
-    /// Removes the avoided replicas from the in-sync set.
-    pub(super) fn update_assignment(
-        &self,
-        queue: &Queue,
-        assignment: &mut Assignment,
-        nodes: &BTreeMap<NodeId, Node>,
-        policies: &Policies,
-    ) {
-        for process in self.avoided((queue, assignment), nodes, policies) {
-            let isr = assignment.isr.iter().filter(|member| member.node != process.node).copied().collect();
-            set_isr(assignment, isr);
-        }
+    /// Whether no process is impaired.
+    pub(super) fn is_empty(&self) -> bool {
+        self.processes.is_empty()
     }
 }
 
 /// Whether a leader or primary with the first impairment should give way to a node with the second.
-pub(super) fn should_yield(own: Option<Impairment>, theirs: Option<Impairment>) -> bool {
+fn should_yield(own: Option<Impairment>, theirs: Option<Impairment>) -> bool {
     match own {
         None | Some(Impairment::Recovering) => false,
         Some(own) if own.is_serving() => theirs.is_none(),
@@ -113,10 +88,11 @@ impl State {
         self.impairment_under(node, &group.vhost, &policy.plan(true))
     }
 
-    /// The impaired mirrors that a queue can do without. They follow its log, but are kept out of its in-sync set.
-    #[must_use]
-    pub fn avoided(&self, queue: &Queue) -> Vec<Process> {
-        self.impairments.avoided((queue, &queue.assignment), &self.nodes, &self.policies)
+    /// The nodes that have a slow disk or network. CPU starvation does not count: the load would follow a switchover.
+    pub fn slow_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let slow =
+            self.impairments().iter().filter(|(_, it)| matches!(it, Impairment::SlowDisk | Impairment::SlowNetwork));
+        slow.map(|(process, _)| process.node)
     }
 
     /// Whether one of the queue's replicas is slow, so that a change of the node or the policy may affect its role.
@@ -125,7 +101,7 @@ impl State {
         !self.impairments.processes.is_empty() && queue.assignment.replicas.iter().any(is_slow)
     }
 
-    /// Re-evaluates all queues with a slow replica, after a change of the policies.
+    /// Re-evaluates all queues with a slow replica, after a change of the policies or the cluster version.
     pub(super) fn review_slow_replicas(&mut self, changes: &mut Vec<Change>) {
         let affected = self.queues().filter(|(_, queue)| self.has_slow_replica(queue));
         for id in affected.map(|(id, _)| id).collect::<Vec<_>>() {
@@ -162,11 +138,10 @@ impl State {
             let impairment = self.impairment(node.id());
             impairment != Some(Impairment::Down) && impairment.as_ref() != before.processes.get(&node.process)
         };
+        let earlier = Bypass { impairments: &before, ..self.bypass() };
         let mut affected = BTreeSet::new();
         for node in self.nodes().filter(has_changed).map(Node::id) {
-            let differs = |queue: &Queue| {
-                self.avoided(queue) != before.avoided((queue, &queue.assignment), &self.nodes, &self.policies)
-            };
+            let differs = |queue: &Queue| self.avoided(queue) != earlier.avoided(queue, &queue.assignment);
             // A leader may avoid the node because of any earlier state, and must not do so for ever.
             let is_affected = |id: &&QueueId| self.impairment(node).is_none() || self.queue(**id).is_some_and(differs);
             affected.extend(self.index.hosted.get(&node).into_iter().flatten().filter(is_affected));
@@ -176,6 +151,44 @@ impl State {
         }
         changes.push(Change::Impairments);
         Outcome::Done
+    }
+
+    /// The commands that move groups away from impaired primaries. `slow` has the milliseconds for which each node has
+    /// been slow.
+    pub(super) fn relieve_primaries(&self, live: &BTreeSet<Process>, slow: &BTreeMap<NodeId, u64>) -> Vec<Command> {
+        self.primaries_to_move(live, |group, primary, to| {
+            let own = self.impairment_in(primary, group);
+            let has_lasted = slow.get(&primary).is_some_and(|millis| *millis >= SWITCHOVER_AFTER);
+            let is_due = has_lasted || own.is_some_and(|it| !it.is_serving());
+            // The groups of an unwilling primary move anyway.
+            is_due && self.is_willing(primary) && should_yield(own, self.impairment_in(to, group))
+        })
+    }
+
+    /// The command that replaces a queue's leader without its cooperation, if a better node may lead.
+    pub(super) fn deposition(
+        &self,
+        id: QueueId,
+        live: &BTreeSet<Process>,
+        is_better: impl Fn(NodeId) -> bool,
+    ) -> Option<Command> {
+        let queue = self.queue(id)?;
+        let assignment = &queue.assignment;
+        let primary = queue.plan.group.as_ref().and_then(|group| self.primaries.get(group));
+        let can_lead = |process: &Process| {
+            assignment.may_lead(&process.member())
+                && assignment.is_sound(process)
+                && is_better(process.node)
+                && primary.is_none_or(|primary| *primary == process.node)
+        };
+        let live: Vec<Process> = live.iter().copied().filter(can_lead).collect();
+        let (epoch, version) = (assignment.epoch, assignment.version);
+        // A successor that could confirm alone first waits for its predecessor, which gives other mirrors time to rejoin.
+        let keeps_spare = assignment.isr.len() > 2 || assignment.min_in_sync > 1;
+        (!live.is_empty()).then(|| match keeps_spare && self.supports(Capability::Depositions) {
+            true => Command::Depose { queue: id, epoch, version, live },
+            false => Command::Resign { queue: id, epoch, version, live, released: false },
+        })
     }
 
     /// The commands that take queues away from impaired leaders, at most `limit` per leader at a time. A slow leader hands
@@ -196,19 +209,7 @@ impl State {
                 moves.extend(due.take(limit.saturating_sub(in_progress.len())));
                 continue;
             }
-            let deposition = |(id, queue): (QueueId, &Queue)| {
-                let assignment = &queue.assignment;
-                let primary = queue.plan.group.as_ref().and_then(|group| self.primaries.get(group));
-                let can_lead = |process: &Process| {
-                    assignment.may_lead(&process.member())
-                        && assignment.is_sound(process)
-                        && is_better(queue, process.node)
-                        && primary.is_none_or(|primary| *primary == process.node)
-                };
-                let live: Vec<Process> = live.iter().copied().filter(can_lead).collect();
-                let (epoch, version) = (assignment.epoch, assignment.version);
-                (!live.is_empty()).then_some(Command::Resign { queue: id, epoch, version, live, released: false })
-            };
+            let deposition = |(id, queue): (QueueId, &Queue)| self.deposition(id, live, |to| is_better(queue, to));
             commands.extend(led.filter_map(deposition).take(limit));
         }
         commands.extend((!moves.is_empty()).then_some(Command::PlanHandovers { moves }));

@@ -30,6 +30,7 @@
 //! - `placement.rs`: chooses the nodes of a queue
 //! - `controller.rs`: the commands that follow from node failures
 //! - `health`: judges nodes by their measurements; `impairments.rs`: relieves the nodes that it finds impaired (§6.13)
+//! - `bypass.rs`: keeps impaired mirrors out of in-sync sets; `reach.rs`: moves leaders away from failed links
 //! - `recovery.rs`: recovery from one disk after a permanent loss of the majority
 //! - `snapshot.rs`: the encoding of the whole state; `startup.rs`: the states that a starting node may act on
 //! - `version.rs`: which features all nodes support
@@ -46,6 +47,7 @@ mod arguments;
 mod assigned;
 pub mod balance;
 mod bindings;
+mod bypass;
 pub mod command;
 mod conditional;
 pub mod controller;
@@ -63,6 +65,7 @@ pub mod in_force;
 mod invariants;
 pub mod jms;
 pub mod kinds;
+pub mod lease_extension;
 pub mod limits;
 pub mod links;
 pub mod mqtt;
@@ -78,6 +81,7 @@ pub mod policies;
 pub mod policy_change;
 mod policy_upgrade;
 pub mod queues;
+mod reach;
 mod reads;
 mod receipts;
 mod reconfigure;
@@ -109,7 +113,7 @@ pub use command::{Bind, Command, DeclareExchange, DeclareQueue, DestinationName,
 pub use conditional::Subject;
 pub use deduplication::ExchangeDedup;
 pub use deprecated::DeprecatedFeature;
-pub use handover::{Led, Move, next_handovers, next_moves_within_reach, rebalance};
+pub use handover::{Led, Move, next_handovers, rebalance};
 pub use invariants::Violation;
 pub use kinds::{ExchangeKind, HashOn};
 pub use limits::{Quota, Tenant, UserLimits, VhostLimits};
@@ -121,6 +125,7 @@ pub use partitions::{PartitionCommand, Partitions};
 pub use pattern::{Pattern, PatternError, UnsupportedPattern};
 pub use policy_change::{PolicyChange, Removal};
 pub use queues::Queue;
+pub use reach::next_moves_within_reach;
 pub use receipts::ProposalId;
 pub use reconfigure::next_reconfiguration;
 pub use refusal::{Refusal, Resource};
@@ -179,6 +184,12 @@ pub struct State {
     /// The user who created each queue, by base ID. Stored after the rest, like the version.
     #[serde(skip)]
     declarers: BTreeMap<QueueId, String>,
+    /// The node that each displaced leader returns to. Stored after the rest, like the version.
+    #[serde(skip)]
+    homes: BTreeMap<QueueId, NodeId>,
+    /// Stored after the rest, like the version.
+    #[serde(skip)]
+    lease_extension: warren_replication::lease::LeaseExtension,
 }
 
 impl State {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use warren_policy::{
     Clients, Group, Leaders, Link, Matching, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType,
-    Replicas,
+    Replicas, SlowReplicas,
 };
 use warren_replication::types::{NodeId, Process, QueueId};
 
 use super::arguments;
 use super::assigned::is_assignable;
+use super::bypass;
 use super::command::DeclareQueue;
 use super::links;
 use super::outcome::{Change, Outcome};
@@ -128,10 +129,12 @@ impl Policies {
         self.matching(&queue.vhost, &queue.name, queue.kind()).next()?.disconnected_timeout
     }
 
-    /// Whether the policy with this name sets `slow-replicas = "wait"`.
+    /// The `slow-replicas` of the policy that gave a queue this plan.
     #[must_use]
-    pub fn waits_for_slow_replicas(&self, vhost: &str, name: &str) -> bool {
-        self.iter().any(|policy| policy.waits_for_slow_replicas && policy.vhost == vhost && policy.name == name)
+    pub fn slow_replicas(&self, vhost: &str, plan: &Plan) -> SlowReplicas {
+        let mut choosing = self.iter().filter(|policy| policy.slow_replicas != SlowReplicas::default());
+        let policy = choosing.find(|policy| policy.vhost == vhost && plan.policy.as_ref() == Some(&policy.name));
+        policy.map(|policy| policy.slow_replicas).unwrap_or_default()
     }
 
     /// Whether the queue's policy traces its messages.
@@ -354,8 +357,9 @@ impl State {
             let overflows = before.overflow_matching(queue) != self.policies.overflow_matching(queue);
             // Other keys of its policy decide whether an archived queue stays local.
             let archives = before.archiving(queue).is_some() || self.policies.archiving(queue).is_some();
-            if aged || traced || pauses || keeps || distributes || holds || overflows || archives || deduplicates(queue)
-            {
+            let bypasses = bypass::floor(queue, before) != bypass::floor(queue, &self.policies);
+            let differs = aged || traced || pauses || keeps || distributes || holds || overflows || bypasses;
+            if differs || archives || deduplicates(queue) {
                 changes.push(Change::Queue(*id));
             }
         }
@@ -389,7 +393,7 @@ impl State {
         let Some(queue) = self.queue(id) else { return };
         let plan = Arc::new(plan);
         let target = self.next_target(id, queue, &plan);
-        let local = self.home(queue, &plan);
+        let local = self.local_process(queue, &plan);
         let same = plan == queue.plan && target == queue.target && local == queue.local;
         if same && queue.assignment.min_in_sync == queue.planned_min() {
             return;
@@ -437,7 +441,7 @@ impl State {
     /// The process that a queue with this plan is deleted with, if the plan is `local`. That is the
     /// process it was declared for. If a policy mirrored the queue before, it is the latest
     /// process of its leader's node.
-    fn home(&self, queue: &Queue, plan: &Plan) -> Option<Process> {
+    fn local_process(&self, queue: &Queue, plan: &Plan) -> Option<Process> {
         if plan.placement != Placement::Local {
             return None;
         }

@@ -441,6 +441,7 @@ impl State {
         self.index.insert(id, &queue);
         self.queues.insert(id, Box::new(queue));
         self.share(id);
+        self.choose_first_home(id, &live);
         changes.extend([Change::QueueDeclared(id), Change::Queue(id)]);
         if self.queue(id).is_some_and(|queue| self.has_slow_replica(queue)) {
             self.amend(id, changes, |_, _| {});
@@ -503,6 +504,7 @@ impl State {
         self.balancing.end_move(id, false);
         self.reassignments.remove(&id);
         self.declarers.remove(&id);
+        self.homes.remove(&id);
         self.unbind_queue(id, &queue, changes);
         match &queue.hidden_queue_of {
             // If the queue was lost with its last copy, its exchange cannot work and is deleted too.

@@ -45,6 +45,7 @@ impl State {
         self.cluster = Some(cluster);
         self.version = VERSION;
         self.balancing = super::balance::Balancing::default();
+        self.homes.clear();
         self.impairments = super::impairments::Impairments::default();
         let others: Vec<_> = self.nodes.values().map(|node| node.process).collect();
         for process in others {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
 
+use super::bypass::Bypass;
 use super::outcome::{Change, Outcome};
 use super::queues::{IndexedFields, Queue};
 use super::refusal::Refusal;
@@ -68,7 +69,8 @@ impl State {
         assignment.damaged.retain(|process, _| self.nodes.get(&process.node).is_some_and(|n| n.process == *process));
         queue.forced &= assignment.leader.is_none();
         unclean::update_assignment(queue, &mut assignment, &self.nodes, &self.primaries, &self.moving);
-        self.impairments.update_assignment(queue, &mut assignment, &self.nodes, &self.policies);
+        Bypass { impairments: &self.impairments, nodes: &self.nodes, policies: &self.policies, version: self.version }
+            .update_assignment(queue, &mut assignment);
         synchronization::update_assignment(queue, &mut assignment, &self.nodes);
         // A planned handover is valid in one epoch only, and its target must be in sync (§6.5).
         let (epoch, isr) = (assignment.epoch, &assignment.isr);
@@ -85,12 +87,13 @@ impl State {
         if has_notes && (queue.assignment.is_short() || assignment.unclean != queue.assignment.unclean) {
             queue.generation = queue.generation.wrapping_add(1);
         }
-        queue.assignment = Arc::new(assignment);
+        let previous = std::mem::replace(&mut queue.assignment, Arc::new(assignment));
         self.index.amend(id, &before, queue);
         self.balancing.queue_changed(id, queue);
         if self.reassignments.get(&id).is_some_and(|reassignment| reassignment.is_complete(queue)) {
             self.reassignments.remove(&id);
         }
+        self.update_home(id, &previous);
         self.share(id);
         changes.push(Change::Queue(id));
     }
@@ -319,6 +322,20 @@ impl State {
         }
         self.elect_one(id, &electable, &BTreeSet::new(), released, changes);
         Ok(Outcome::Elected { led: 1, down: 0 })
+    }
+
+    pub(super) fn depose(
+        &mut self,
+        id: QueueId,
+        compared: Compared,
+        live: &[Process],
+        changes: &mut Vec<Change>,
+    ) -> Result<Outcome, Refusal> {
+        let leader = self.compared(id, compared)?.assignment.leader;
+        let electable = self.electable(live, leader.map(|leader| leader.node).as_slice());
+        let gone = leader.iter().map(|leader| leader.member()).collect();
+        let led = self.elect_one(id, &electable, &gone, false, changes).is_some();
+        Ok(Outcome::Elected { led: led.into(), down: (!led).into() })
     }
 
     pub(super) fn resign(

@@ -89,6 +89,7 @@ impl State {
                 self.bind_prefixed_subscriptions(changes);
             }
             let records_keys = !self.supports(Capability::PolicyMatching) && Capability::PolicyMatching.is_in(to);
+            let gains_spares = !self.supports(Capability::SpareCopies) && Capability::SpareCopies.is_in(to);
             let followed_4_3 = self.follows_4_3();
             self.version = to;
             self.report_semantics(followed_4_3, changes);
@@ -114,6 +115,9 @@ impl State {
             changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.
             self.replan_all(changes);
+            if gains_spares {
+                self.review_slow_replicas(changes);
+            }
         }
         Outcome::Done
     }

@@ -48,8 +48,6 @@ pub(crate) struct Health {
     latest: Mutex<Arc<Observation>>,
     /// Since when this node's replication links have reached no majority of the live nodes.
     in_minority_since: Mutex<Option<Instant>>,
-    /// Since when they have not reached each of these live nodes.
-    unreached_since: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 /// The result of one observation.
@@ -128,26 +126,18 @@ impl Core {
         let reached = live.iter().filter(|process| is_reached(&process.node)).count();
         let mut since = self.health.in_minority_since.lock();
         *since = (reached * 2 <= live.len()).then(|| since.unwrap_or_else(Instant::now));
-        let mut unreached_since = self.health.unreached_since.lock();
-        let unreached = live.iter().map(|process| process.node).filter(|node| !is_reached(node));
-        *unreached_since =
-            unreached.map(|node| (node, unreached_since.get(&node).copied().unwrap_or_else(Instant::now))).collect();
-    }
-
-    /// Since when this node has been cut from more than half of these nodes, although they are live.
-    fn outnumbered_since(&self, nodes: &[NodeId]) -> Option<Instant> {
-        let unreached_since = self.health.unreached_since.lock();
-        let mut times: Vec<Instant> = nodes.iter().filter_map(|node| unreached_since.get(node)).copied().collect();
-        times.sort_unstable();
-        times.get(nodes.len() / 2).copied()
     }
 
     /// See [`crate::Membership::may_be_cut_off`].
-    pub(crate) fn may_be_cut_off(&self, replicas: &[NodeId]) -> bool {
-        let in_minority_since = *self.health.in_minority_since.lock();
-        let Some(since) = in_minority_since.max(self.outnumbered_since(replicas)) else { return false };
+    pub(crate) fn may_be_cut_off(&self) -> bool {
+        let since = *self.health.in_minority_since.lock();
+        since.is_some_and(|since| since.elapsed() < self.verdict_timeout())
+    }
+
+    /// See [`crate::Membership::verdict_timeout`].
+    pub(crate) fn verdict_timeout(&self) -> Duration {
         let postponed_by = explained_observations(self.health.latest().longest_delay()) * Monitor::PERIOD;
-        since.elapsed() < VERDICT_WITHIN + Duration::from_micros(postponed_by)
+        VERDICT_WITHIN + Duration::from_micros(postponed_by) + self.delays.allowance()
     }
 
     /// See [`crate::Membership::may_serve_elsewhere`].

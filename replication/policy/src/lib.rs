@@ -22,6 +22,7 @@ pub mod measure;
 mod prepared;
 mod retry;
 mod sites;
+mod slow_replicas;
 mod source;
 mod stored;
 mod to_definition;
@@ -36,6 +37,7 @@ pub use matching::{Matching, typed_keys};
 pub use prepared::{End, Prepared, PreparedSource};
 pub use retry::{DelayedRetry, RetryType};
 pub use sites::{Credentials, MultiActiveSource, Scope, Site, Sites};
+pub use slow_replicas::SlowReplicas;
 pub use source::PolicySource;
 pub use stored::looks_around;
 pub use validate::PolicyError;
@@ -82,8 +84,8 @@ pub struct Policy {
     pub keeps_dead_letters: bool,
     /// Whether it sets `mirror.min-in-sync = 1` itself. RabbitMQ's `ha-mode` implies the same value, but only for classic queues.
     pub allows_single_copy: bool,
-    /// `slow-replicas` is `wait`: slow nodes keep their roles, and confirms wait for them (§6.13).
-    pub waits_for_slow_replicas: bool,
+    /// Whether confirms wait for the replicas on slow nodes (§6.13).
+    pub slow_replicas: SlowReplicas,
     /// Message groups and partitions.
     pub distribution: Distribution,
     /// Set if its queues are archived in the bucket.

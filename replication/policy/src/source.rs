@@ -9,7 +9,7 @@ use super::limits::{ByteSize, LimitsSource, Millis};
 use super::link::RemoteSource;
 use super::prepared::PreparedSource;
 use super::sites::MultiActiveSource;
-use super::{ApplyTo, Matching, Synchronization};
+use super::{ApplyTo, Matching, SlowReplicas, Synchronization};
 
 /// One `[[policy]]` table, with the key names of the file.
 #[derive(Debug, Default, Deserialize)]
@@ -162,9 +162,9 @@ pub struct MirrorSource {
     /// `automatic` (default) or `manual`.
     #[serde(default)]
     pub synchronization: SynchronizationSource,
-    /// `bypass` (default) or `wait`.
+    /// `bypass` (default), `bypass-all` or `wait`.
     #[serde(default)]
-    pub slow_replicas: SlowReplicasSource,
+    pub slow_replicas: SlowReplicas,
 }
 
 /// `primary-backup = { … }`.
@@ -197,9 +197,9 @@ pub struct PrimaryBackupSource {
     /// `automatic` (default) or `manual`.
     #[serde(default)]
     pub synchronization: SynchronizationSource,
-    /// `bypass` (default) or `wait`.
+    /// `bypass` (default), `bypass-all` or `wait`.
     #[serde(default)]
-    pub slow_replicas: SlowReplicasSource,
+    pub slow_replicas: SlowReplicas,
     /// `manual` (default) or `auto`.
     #[serde(default)]
     pub fail_back: FailBackSource,
@@ -266,17 +266,6 @@ impl From<SynchronizationSource> for Synchronization {
             SynchronizationSource::Manual => Self::Manual,
         }
     }
-}
-
-/// `slow-replicas`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum SlowReplicasSource {
-    /// A replica on a slow node leaves the in-sync set while `min-in-sync` allows it.
-    #[default]
-    Bypass,
-    /// It stays, and confirms wait for it.
-    Wait,
 }
 
 /// `durability`.

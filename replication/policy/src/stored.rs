@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_replication::capability::Capability;
 
-use super::{ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Matching, Mode, Policy, Prepared, Sites};
+use super::{
+    ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Matching, Mode, Policy, Prepared, Sites, SlowReplicas,
+};
 
 /// The fields of the first version, in their order.
 #[derive(Serialize, Deserialize)]
@@ -61,6 +63,8 @@ enum Further {
     MatchesAsRabbitMq,
     /// Since version 11 of the catalog.
     TypedKeys(BTreeSet<String>),
+    /// Since version 11 of the catalog.
+    BypassesAllSlowReplicas,
 }
 
 impl From<Policy> for Stored {
@@ -75,7 +79,8 @@ impl From<Policy> for Stored {
             policy.keeps_dead_letters.then_some(Further::KeepsDeadLetters),
             (!policy.distribution.is_empty()).then_some(Further::Distribution(policy.distribution)),
             policy.allows_single_copy.then_some(Further::AllowsSingleCopy),
-            policy.waits_for_slow_replicas.then_some(Further::WaitsForSlowReplicas),
+            (policy.slow_replicas == SlowReplicas::Wait).then_some(Further::WaitsForSlowReplicas),
+            (policy.slow_replicas == SlowReplicas::BypassAll).then_some(Further::BypassesAllSlowReplicas),
             policy.disconnected_timeout.map(Further::DisconnectedTimeout),
             policy.archiving.map(Further::Archiving),
             (policy.matching == Matching::RabbitMq).then_some(Further::MatchesAsRabbitMq),
@@ -137,7 +142,8 @@ impl From<Stored> for Policy {
                 Further::DelayedRetry(pauses) => policy.delayed_retry = pauses,
                 Further::KeepsDeadLetters => policy.keeps_dead_letters = true,
                 Further::AllowsSingleCopy => policy.allows_single_copy = true,
-                Further::WaitsForSlowReplicas => policy.waits_for_slow_replicas = true,
+                Further::WaitsForSlowReplicas => policy.slow_replicas = SlowReplicas::Wait,
+                Further::BypassesAllSlowReplicas => policy.slow_replicas = SlowReplicas::BypassAll,
                 Further::DisconnectedTimeout(timeout) => policy.disconnected_timeout = Some(timeout),
                 Further::Distribution(distribution) => policy.distribution = distribution,
                 Further::Archiving(archiving) => policy.archiving = Some(archiving),
@@ -172,8 +178,9 @@ impl Policy {
             _ if self.matching == Matching::RabbitMq || !self.typed_keys.is_empty() => {
                 Capability::PolicyMatching.since()
             }
+            _ if self.slow_replicas == SlowReplicas::BypassAll => Capability::SpareCopies.since(),
             _ if self.archiving.is_some() => Capability::Archives.since(),
-            _ if self.waits_for_slow_replicas || self.disconnected_timeout.is_some() => 10,
+            _ if self.slow_replicas == SlowReplicas::Wait || self.disconnected_timeout.is_some() => 10,
             _ if self.allows_single_copy => 9,
             _ if self.keeps_dead_letters || !self.distribution.is_empty() || self.operator && self.mode.is_some() => 8,
             _ if !self.delayed_retry.is_empty() => 4,

@@ -13,9 +13,11 @@ use super::prepared::{self, Prepared, PreparedSource};
 use super::sites::{MultiActiveSource, Scope, Sites};
 use super::source::{
     ApplyToSource, ClientsSource, FailBackSource, LagSource, LeadersSource, MirrorSource, ModeSource, PolicySource,
-    PrimaryBackupSource, PromoteSource, ReplicationSource, SlowReplicasSource, UNCLEAN_AFTER,
+    PrimaryBackupSource, PromoteSource, ReplicationSource, UNCLEAN_AFTER,
 };
-use super::{Archiving, Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
+use super::{
+    Archiving, Clients, FailBack, Leaders, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas, SlowReplicas,
+};
 
 /// The default of `max-lag`, which bounds the data lost in a failure of the primary.
 const MAX_LAG: Lag = Lag { messages: 10_000, bytes: 64 << 20, micros: 2_000_000 };
@@ -78,8 +80,8 @@ impl TryFrom<PolicySource> for Policy {
             source.mirror.as_ref().map(|it| it.slow_replicas),
             source.primary_backup.as_ref().map(|it| it.slow_replicas),
         ];
-        let waits_for_slow_replicas = slow_replicas.contains(&Some(SlowReplicasSource::Wait));
-        if waits_for_slow_replicas && source.operator {
+        let slow_replicas = slow_replicas.into_iter().flatten().next().unwrap_or_default();
+        if slow_replicas != SlowReplicas::default() && source.operator {
             return invalid("mirror.slow-replicas", "cannot be set by an operator policy");
         }
         let meaning = match source.definition {
@@ -156,7 +158,7 @@ impl TryFrom<PolicySource> for Policy {
             matching: source.matching,
             typed_keys: BTreeSet::new(),
             allows_single_copy: is_single && !has_definition && !source.operator,
-            waits_for_slow_replicas,
+            slow_replicas,
             name: source.name,
             vhost: source.vhost,
             pattern: source.pattern,

@@ -1,5 +1,7 @@
 //! Decides which mirrors belong in the in-sync set, and which may trail (§4.4).
 
+use std::collections::BTreeSet;
+
 use super::Leader;
 use crate::isr::Members;
 use crate::mutation::{self, Mutation};
@@ -7,6 +9,16 @@ use crate::progress::{Phase, Progress};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
 use crate::types::{Assignment, Index, Member, Moment};
+
+/// The lag at which a mirror is overdue, in microseconds.
+fn timeout(mirror: &Progress, state: &ReplicaState) -> u64 {
+    if mirror.linked { state.mirror_timeout() } else { state.settings.link_timeout.min(state.mirror_timeout()) }
+}
+
+/// Whether the member is an earlier disk of this mirror's node.
+fn is_replaced(member: &Member, mirror: &Progress) -> bool {
+    member.node == mirror.node && mirror.member().is_some_and(|current| current != *member)
+}
 
 impl Leader {
     /// The age of the oldest entry that this mirror lacks, in microseconds.
@@ -23,9 +35,42 @@ impl Leader {
             let disks = assignment.isr.iter().filter(|member| member.node == mirror.node);
             mirror.linked
                 && mirror.member().is_some_and(|member| disks.eq([&member]))
-                && self.behind(mirror, state, now) < state.settings.mirror_timeout
+                && self.behind(mirror, state, now) < state.mirror_timeout()
         };
         assignment.max_lag.is_none() && assignment.trailing.is_empty() && self.mirrors.values().all(|it| stays(it))
+    }
+
+    /// Whether a mirror is up to date, and out of the in-sync set only because its node is impaired (§6.13).
+    pub(super) fn is_bypassed(&self, mirror: &Progress, state: &ReplicaState, now: Moment) -> bool {
+        mirror.is_avoided(state)
+            && mirror.durable.is_some_and(|durable| durable >= self.takeover.max(mirror.complete_at))
+            && self.behind(mirror, state, now) < state.mirror_timeout()
+    }
+
+    /// Removes the members that are overdue or have another disk. Those that are only slow stay while the set would
+    /// fall below its floor (§6.13).
+    fn remove_overdue(&self, isr: &mut BTreeSet<Member>, state: &ReplicaState, assignment: &Assignment, now: Moment) {
+        let mut slow = Vec::new();
+        for mirror in self.mirrors.values() {
+            isr.retain(|member| !is_replaced(member, mirror));
+            let behind = self.behind(mirror, state, now);
+            if behind < timeout(mirror, state) {
+                continue;
+            }
+            let without_progress = behind.min(now.micros_since(mirror.advanced));
+            let is_stalled = without_progress.saturating_sub(state.allowance) >= state.settings.disk_stall_timeout;
+            let is_sound = mirror.process.is_none_or(|process| assignment.is_sound(&process));
+            if mirror.linked && is_sound && !is_stalled {
+                slow.push(mirror.node);
+            } else {
+                isr.retain(|member| member.node != mirror.node);
+            }
+        }
+        // If one of them must stay, commits wait anyway, and removing the others would only cost copies.
+        let is_timely = |member: &Member| !slow.contains(&member.node);
+        if isr.iter().filter(|member| is_timely(member)).count() >= state.bypass_floor as usize {
+            isr.retain(is_timely);
+        }
     }
 
     /// Proposes membership changes based on the mirrors' progress.
@@ -37,21 +82,14 @@ impl Leader {
         let mut wanted = Members { isr: assignment.isr.clone(), trailing: assignment.trailing.clone() };
         for mirror in self.mirrors.values() {
             let settings = &state.settings;
-            let timeout = if mirror.linked { settings.mirror_timeout } else { settings.link_timeout };
-            let timeout = timeout.min(settings.mirror_timeout);
+            let timeout = timeout(mirror, state);
             let behind = self.behind(mirror, state, now);
-            let member = mirror.member();
-            // A replaced disk is not the member that was in sync.
-            let gone = |m: &Member| m.node == mirror.node && member.is_some_and(|now_there| now_there != *m);
-            let overdue = behind >= timeout;
-            wanted.isr.retain(|m| !gone(m) && (m.node != mirror.node || !overdue));
             // A trailing mirror may stay behind as long as it makes progress.
             let stuck = behind.min(now.micros_since(mirror.advanced)) >= timeout;
-            wanted.trailing.retain(|m| !gone(m) && (m.node != mirror.node || !stuck));
-            let Some(member) = member else { continue };
+            wanted.trailing.retain(|m| !is_replaced(m, mirror) && (m.node != mirror.node || !stuck));
+            let Some(member) = mirror.member() else { continue };
             let dismissed = self.in_sync.is_dismissed(mirror.process);
-            let is_avoided = mirror.process.is_some_and(|process| state.avoided.contains(&process));
-            if dismissed || is_avoided || !mirror.linked || assignment.isr.contains(&member) {
+            if dismissed || mirror.is_avoided(state) || !mirror.linked || assignment.isr.contains(&member) {
                 continue;
             }
             if !assignment.replicas.contains(&mirror.node) || mirror.is_suspended(state) {
@@ -71,20 +109,25 @@ impl Leader {
                 }
                 continue;
             }
-            if overdue {
+            if behind >= timeout {
                 continue;
             }
             let needed = commit.max(takeover);
+            // A slow mirror never gets closer than its own latency, so a set that lacks members waits longer for it.
+            let is_awaited =
+                assignment.isr.len() < state.bypass_floor as usize && mirror.was_sent_all(state.log.last().index);
+            let wait = if is_awaited { timeout } else { settings.mirror_timeout / 4 };
             if mutation::on(Mutation::AddToIsrEarly) || mirror.durable.is_some_and(|durable| durable >= needed) {
                 wanted.isr.insert(member);
             } else if mirror.durable.is_some_and(|durable| durable >= self.takeover)
                 && mirror.phase == Phase::Streaming
-                && behind < settings.mirror_timeout / 4
+                && behind < wait
                 && self.in_sync.is_idle()
             {
-                self.in_sync.join(member, settings, now);
+                self.in_sync.join(member, wait, now);
             }
         }
+        self.remove_overdue(&mut wanted.isr, state, assignment, now);
         if assignment.max_lag.is_some() {
             // With a `max-lag` only the leader is in the in-sync set; the others trail.
             let me = state.me.member();

@@ -28,6 +28,8 @@ pub enum MirrorState {
     CatchingUp,
     /// The mirror has all entries.
     Current,
+    /// The mirror is up to date, but confirms do not wait for it, because its node is impaired (§6.13).
+    Bypassed,
 }
 
 /// The status of a mirror, as its leader sees it.

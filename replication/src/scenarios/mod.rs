@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod archiving;
+mod bypassing;
 mod compacting;
 mod conflicts;
 pub(crate) mod damaging;

@@ -57,6 +57,7 @@ impl Streams {
             assignment,
             handover: None,
             avoided: Vec::new(),
+            bypass_floor: 0,
             witnesses,
             generation: 0,
             auto_delete: false,

@@ -146,7 +146,9 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
             continue;
         }
         let durable = mirror.durable.map_or(0, |index| index.0);
-        let state = match mirror.state {
+        // A new leader assumes that its mirrors are linked, and gets no event for a link that was already down.
+        let state = if cluster.reaches(mirror.node) { mirror.state } else { MirrorState::Unreachable };
+        let state = match state {
             MirrorState::Unreachable => {
                 ("unreachable", "the leader cannot reach it: check the node and its network".to_owned())
             }
@@ -157,6 +159,9 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
                 let text =
                     format!("catching up, {} ms behind, entry {durable} of {}", mirror.behind / 1000, summary.log.0);
                 ("syncing", text)
+            }
+            MirrorState::Bypassed => {
+                (Lagging::BYPASSED, "it is up to date, but bypassed until its node has recovered".to_owned())
             }
             MirrorState::Current => ("syncing", "almost in sync".to_owned()),
         };

@@ -20,6 +20,7 @@ use warren_queue::{Reason, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage};
 use warren_replication::archive::{Change, Run};
 use warren_replication::exit::Exit;
+use warren_replication::lease::LeaseExtension;
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
 use warren_replication::types::{
@@ -46,6 +47,8 @@ pub struct QueueInfo {
     pub handover: Option<NodeId>,
     /// The mirrors that must stay out of its in-sync set (§6.13).
     pub avoided: Vec<Process>,
+    /// The number of in-sync members that it keeps even if they are slow (§6.13).
+    pub bypass_floor: u32,
     /// Takeovers after which messages may be missing, by the epoch that each began, with the
     /// members that had the whole log before (§6.3).
     pub witnesses: BTreeMap<Epoch, BTreeSet<Member>>,
@@ -121,6 +124,10 @@ pub enum Input {
     LostSites(BTreeSet<Bytes>),
     /// The node's lease is valid until this moment (§6.7). `Moment(0)` means that it was released.
     Lease(Moment),
+    /// The applied catalog has this extension of all leases (§6.7). It must precede later elections.
+    LeaseExtension(LeaseExtension),
+    /// Mirrors and the disk may exceed their timeouts by this many microseconds, because the cluster is slow (§6.14).
+    Allowance(u64),
     /// Whether this node's disk is too full to retain replicas that have moved away (§6.6).
     DiskLow(bool),
     /// A queue of a standby site follows its source. It is ignored unless this process leads the queue.

@@ -85,6 +85,7 @@ mod tests {
                 assignment,
                 handover: None,
                 avoided: Vec::new(),
+                bypass_floor: 0,
                 witnesses: std::collections::BTreeMap::new(),
                 generation: 0,
                 auto_delete: false,

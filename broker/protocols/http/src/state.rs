@@ -27,6 +27,7 @@ use warren_trust::Trust;
 use warren_verification::Verification;
 
 use crate::coalesce::Coalesced;
+use crate::handlers::stopping::Bypassed;
 use crate::peers::{Peers, Responses};
 use crate::rates::Rates;
 
@@ -187,6 +188,8 @@ pub(crate) struct Listings {
     pub(crate) led_here: Coalesced<Bytes>,
     /// The reports of all nodes about the queues that they lead.
     pub(crate) led: Coalesced<Arc<Responses<LocalQueues>>>,
+    /// The bypassed mirrors that are up to date.
+    pub(crate) bypassed: Coalesced<Arc<Bypassed>>,
     /// The topics that consumer groups read.
     pub(crate) group_topics: Coalesced<GroupTopics>,
     /// Each node's last part of them.

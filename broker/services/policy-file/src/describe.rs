@@ -3,7 +3,9 @@
 use warren_catalog::State;
 use warren_catalog::policies::Policies;
 use warren_http_client::model::{Change, PolicyDiff, PolicyRow};
-use warren_policy::{Archiving, Clients, FailBack, Leaders, Link, Matching, Mode, Policy, Prepared, Synchronization};
+use warren_policy::{
+    Archiving, Clients, FailBack, Leaders, Link, Matching, Mode, Policy, Prepared, SlowReplicas, Synchronization,
+};
 use warren_replication::types::Durability;
 
 use crate::effects;
@@ -63,7 +65,11 @@ fn definition(policy: &Policy) -> Vec<String> {
 /// The settings of a policy that the plan of a queue does not contain, in words.
 pub(crate) fn beyond_plan(policy: &Policy) -> Vec<String> {
     let mut definition = Vec::new();
-    definition.extend(policy.waits_for_slow_replicas.then(|| "waits for slow replicas".to_owned()));
+    match policy.slow_replicas {
+        SlowReplicas::Bypass => {}
+        SlowReplicas::BypassAll => definition.push("bypasses all slow replicas".to_owned()),
+        SlowReplicas::Wait => definition.push("waits for slow replicas".to_owned()),
+    }
     definition.extend(policy.link.as_ref().map(Link::explain));
     definition.extend(policy.keeps_dead_letters.then(|| "dead-letter-strategy at-least-once".to_owned()));
     definition.extend(policy.alternate_exchange.as_ref().map(|name| format!("alternate-exchange {name}")));

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
-use warren_policy::{Link, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas};
+use warren_policy::{Link, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas, SlowReplicas};
 
 use crate::file::{InvalidPolicy, from_json};
 use crate::settings::{SETTINGS, identify, settings, table};
@@ -37,7 +37,7 @@ pub fn merge(current: &Policy, shown: &Policy, edited: Policy) -> Result<Policy,
         max_age: changed(&current.max_age, &shown.max_age, &edited.max_age),
         prepared: current.prepared.clone(),
         allows_single_copy: current.allows_single_copy && mode.is_some(),
-        waits_for_slow_replicas: current.waits_for_slow_replicas && mode.is_some(),
+        slow_replicas: if mode.is_some() { current.slow_replicas } else { SlowReplicas::default() },
         mode,
         ..edited
     };
@@ -89,7 +89,7 @@ pub fn with_settings(
         link: own.link.or(policy.link),
         prepared: own.prepared,
         allows_single_copy: own.allows_single_copy && !is_implied,
-        waits_for_slow_replicas: own.waits_for_slow_replicas,
+        slow_replicas: own.slow_replicas,
         ..policy
     })
 }

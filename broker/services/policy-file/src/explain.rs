@@ -4,14 +4,20 @@ use warren_catalog::policies::Policies;
 use warren_catalog::{KeptLocal, Pattern, Queue, State, retention};
 use warren_policy::keys::{Support, policy_key};
 use warren_policy::{
-    Archiving, Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType,
+    Archiving, Clients, DelayedRetry, Distribution, FailBack, GroupKey, Link, Plan, Policy, QueueType, SlowReplicas,
 };
 
 use warren_http_client::model::Explanation;
 
 use crate::disagreement;
 
-const WAITS: &str = " Confirms wait for slow replicas.";
+const fn slow_replicas(choice: SlowReplicas) -> &'static str {
+    match choice {
+        SlowReplicas::Bypass => "",
+        SlowReplicas::BypassAll => " Slow replicas are bypassed even if no spare copy remains.",
+        SlowReplicas::Wait => " Confirms wait for slow replicas.",
+    }
+}
 
 /// Explains what policies mean for a durable queue of this name and type.
 #[must_use]
@@ -23,7 +29,7 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
     }
     let planned = policies.plan(vhost, queue, kind, true);
     let mut plan = describe_plan(policies, &planned, winner.and_then(|it| it.link.as_ref()));
-    plan.extend(winner.is_some_and(|policy| policy.waits_for_slow_replicas).then_some(WAITS));
+    plan.extend(winner.map(|policy| slow_replicas(policy.slow_replicas)));
     plan.extend(winner.and_then(|policy| retry_delay(&policy.delayed_retry)));
     plan.extend(
         winner
@@ -62,8 +68,7 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
 pub fn explain_queue(catalog: &State, policies: &Policies, queue: &Queue) -> Explanation {
     let explanation = explain(policies, &queue.vhost, &queue.name, queue.kind());
     let mut plan = describe_plan(policies, &queue.plan, policies.queue_link(queue));
-    let waits = queue.plan.policy.as_ref().is_some_and(|name| policies.waits_for_slow_replicas(&queue.vhost, name));
-    plan.extend(waits.then_some(WAITS));
+    plan.push_str(slow_replicas(policies.slow_replicas(&queue.vhost, &queue.plan)));
     plan.extend(retry_delay(&catalog.with_retry_defaults(queue, policies.delayed_retry(queue))));
     plan.extend(policies.message_groups(queue).map(|key| groups(&key, policies.queue_link(queue))));
     plan.extend(partitions(&policies.distribution(queue)));

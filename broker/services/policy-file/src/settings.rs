@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 use warren_policy::{
     Clients, Credentials, FailBack, Leaders, Link, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas, Scope,
-    Site, Synchronization,
+    Site, SlowReplicas, Synchronization,
 };
 use warren_replication::types::Durability;
 
@@ -17,8 +17,8 @@ pub(crate) fn settings(policy: &Policy) -> Map<String, Value> {
         Mode::PrimaryBackup(pair) => (mode.name(), of_primary_backup(pair)),
     });
     let placement = placement.map(|(name, mut table)| {
-        if policy.waits_for_slow_replicas {
-            table["slow-replicas"] = "wait".into();
+        if policy.slow_replicas != SlowReplicas::default() {
+            table["slow-replicas"] = json!(policy.slow_replicas);
         }
         (name, table)
     });

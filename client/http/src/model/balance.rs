@@ -44,6 +44,9 @@ pub struct BalanceView {
     pub nodes: Vec<NodeLoadRow>,
     /// The imbalance among the nodes that are running and not drained.
     pub imbalance: ImbalanceRow,
+    /// The number of queues whose leader has not returned to its node after a fault, a restart or a drain.
+    #[serde(default)]
+    pub displaced: u64,
     /// The running rebalance, or the last one.
     pub rebalance: Option<RebalanceRow>,
     /// The nodes that are being decommissioned.

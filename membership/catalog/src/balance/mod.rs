@@ -8,10 +8,12 @@
 //! - `planner`: computes the moves of a rebalance; `load.rs`: the sizes and rates that it weighs
 //! - `moves.rs`: starts, completes and reverts one move
 //! - `rebalance.rs`: the state of a rebalance; `departure.rs`: decommissioned and lost nodes
+//! - `homes.rs`: returns the leaders that a fault has displaced
 //! - `steps.rs`: the controller's decisions; `evacuation.rs`: its moves off departing nodes
 
 mod departure;
 mod evacuation;
+mod homes;
 mod load;
 mod moves;
 mod planner;
@@ -97,6 +99,8 @@ pub enum Balance {
     },
     /// Records that the nodes that have joined need no automatic rebalance.
     AcceptBalance,
+    /// Sets the nodes that the leaders of these queues return to. Since version 11.
+    SetHomes(Vec<(QueueId, NodeId)>),
 }
 
 impl Balancing {
@@ -197,6 +201,7 @@ impl State {
             Balance::Dismiss(node) => self.dismiss(*node, changes)?,
             Balance::SetLost { process, lost } => self.set_lost(process, *lost, changes),
             Balance::AcceptBalance => self.balancing.has_new_nodes = false,
+            Balance::SetHomes(homes) => homes.iter().for_each(|(id, home)| self.set_home(*id, *home)),
         }
         Ok(Outcome::Done)
     }

@@ -115,6 +115,11 @@ impl State {
         if round.moves.is_empty() && self.balancing.rebalancing() == 0 {
             rebalance.ending = Some(Ending::Completed);
         }
+        for (id, leader) in
+            self.superseded_returns(|queue| rebalance.vhost.as_ref().is_none_or(|it| *it == queue.vhost))
+        {
+            self.set_home(id, leader);
+        }
         self.balancing.has_new_nodes &= rebalance.vhost.is_some();
         self.balancing.rebalance = Some(rebalance);
         self.report_bandwidth_change(changes);

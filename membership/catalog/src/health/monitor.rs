@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_replication::types::{NodeId, Process};
 
 use super::symptoms::{Reports, Subject, symptoms};
-use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom};
+use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom, explained_observations};
 
 /// A process is judged once it has been live for this many observations. It needs them to connect.
 const WARM_UP: u64 = 15;
@@ -24,6 +24,8 @@ const RELAPSE_WITHIN: u64 = 150;
 pub struct Monitor {
     now: u64,
     live_since: BTreeMap<Process, u64>,
+    /// The observation since which each current symptom has been present without interruption.
+    present_since: BTreeMap<Subject, u64>,
     trends: BTreeMap<Subject, Trend>,
     recoveries: BTreeMap<Process, Recovery>,
 }
@@ -52,6 +54,8 @@ pub struct Assessment {
     pub impaired: BTreeMap<Process, Impairment>,
     /// Pairs of nodes that work well with most nodes, but not with each other, each in both orders.
     pub apart: BTreeSet<(NodeId, NodeId)>,
+    /// Those of these pairs that cannot communicate at all.
+    pub severed: BTreeSet<(NodeId, NodeId)>,
     /// The nodes that are judged and have no symptom that could impair them.
     fit: BTreeSet<NodeId>,
 }
@@ -90,23 +94,40 @@ impl Monitor {
         self.recoveries.retain(|_, recovery| self.now < recovery.end + RELAPSE_WITHIN);
         // The symptoms of one fault begin to persist at slightly different times. Until all do, the first must not be
         // mistaken for the fault of a single connection.
-        let well_connected = self.well_connected(&reports, Subject::Poor, |_| true);
+        let well_connected = self.well_connected(&reports, Subject::Poor, Self::is_suspected);
         for (subject, _) in self.trends.iter().filter(|(_, trend)| trend.persists) {
             if let Subject::Poor(one, other) = *subject
                 && well_connected.contains(&one)
                 && well_connected.contains(&other)
             {
                 assessment.apart.extend([(one, other), (other, one)]);
+                if self.persists(Subject::Broken(one, other)) {
+                    assessment.severed.extend([(one, other), (other, one)]);
+                }
             }
         }
         let is_impaired = |node: &NodeId| assessment.impaired.keys().any(|process| process.node == *node);
-        let is_fit = |node: &NodeId| !is_impaired(node) && !self.trends.contains_key(&Subject::Disk(*node));
+        let is_slow = |node| [Subject::Disk(node), Subject::Cpu(node)].iter().any(|it| self.trends.contains_key(it));
+        let is_fit = |node: &NodeId| !is_impaired(node) && !is_slow(*node);
         let fit = well_connected.into_iter().filter(is_fit).collect();
         Assessment { fit, ..assessment }
     }
 
+    /// The current symptoms, without those that are still so recent that a scheduling delay explains them. A delay does
+    /// not excuse a fault that was established before.
+    fn unexplained_symptoms(&mut self, reports: &Reports<'_>) -> BTreeMap<Subject, Symptom> {
+        let mut present = symptoms(reports);
+        let since = |subject: &Subject| (*subject, self.present_since.get(subject).copied().unwrap_or(self.now));
+        self.present_since = present.keys().map(since).collect();
+        present.retain(|subject, _| {
+            let age = self.now - self.present_since[subject];
+            self.persists(*subject) || age >= explained_observations(subject.possible_delay(reports))
+        });
+        present
+    }
+
     fn update_trends(&mut self, reports: &Reports<'_>) {
-        let present = symptoms(reports);
+        let present = self.unexplained_symptoms(reports);
         self.trends.retain(|subject, trend| {
             trend.score -= u8::from(!present.contains_key(subject));
             trend.score > 0 && subject.nodes().iter().all(|node| reports.contains_key(node))
@@ -122,15 +143,19 @@ impl Monitor {
         self.trends.get(&subject).is_some_and(|trend| trend.persists)
     }
 
-    /// The nodes that reach a majority without the connections that have such a trend.
+    /// Whether there is a symptom, even one that does not count yet.
+    fn is_suspected(&self, subject: Subject) -> bool {
+        self.trends.contains_key(&subject) || self.present_since.contains_key(&subject)
+    }
+
+    /// The nodes that reach a majority without the connections whose fault counts.
     fn well_connected(
         &self,
         reports: &Reports<'_>,
         fault: fn(NodeId, NodeId) -> Subject,
-        counts: fn(&Trend) -> bool,
+        counts: fn(&Self, Subject) -> bool,
     ) -> BTreeSet<NodeId> {
-        let is_faulty =
-            |one: NodeId, other| self.trends.get(&fault(one.min(other), one.max(other))).is_some_and(counts);
+        let is_faulty = |one: NodeId, other| counts(self, fault(one.min(other), one.max(other)));
         let reach = |node: NodeId| reports.keys().filter(|peer| !is_faulty(node, **peer)).count();
         reports.keys().copied().filter(|node| reach(*node) * 2 > reports.len()).collect()
     }
@@ -141,8 +166,8 @@ impl Monitor {
         }
         // If no node is well connected, none is better than this one.
         let is_outlier = |fault| {
-            !self.well_connected(reports, fault, |trend| trend.persists).contains(&node)
-                && !self.well_connected(reports, fault, |_| true).is_empty()
+            !self.well_connected(reports, fault, Self::persists).contains(&node)
+                && !self.well_connected(reports, fault, Self::is_suspected).is_empty()
         };
         let lease_gap = if self.persists(Subject::Lease(node)) { reports[&node].lease_gap } else { 0 };
         let is_cut_off = is_outlier(Subject::Broken);
@@ -150,6 +175,8 @@ impl Monitor {
             Some(Impairment::Down)
         } else if is_cut_off {
             Some(Impairment::CutOff)
+        } else if self.persists(Subject::CpuOutlier(node)) {
+            Some(Impairment::Starved)
         } else if self.persists(Subject::Disk(node)) {
             Some(Impairment::SlowDisk)
         } else {
@@ -180,6 +207,7 @@ impl Monitor {
         };
         let is_repeated = |subject: Subject| match subject {
             Subject::Poor(one, other) => self.persists(Subject::Broken(one, other)),
+            Subject::CpuOutlier(_) => true,
             _ => false,
         };
         let finding = |(subject, trend): (&Subject, &Trend)| {

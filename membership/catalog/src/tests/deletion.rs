@@ -136,6 +136,9 @@ fn assert_has_everything(state: &State, name: &str) {
         reassignments: _,
         // The next proposal of each process removes its earlier ones.
         receipts: _,
+        // Removed with their queues; see `homes.rs`.
+        homes: _,
+        lease_extension: _,
     } = state;
     let User { password_hash: _, tags: _, limits: _, permissions, topics } = &users[USER];
     let Vhost { exchanges, queues: by_name, limits, deduplicating } = &vhosts[name];

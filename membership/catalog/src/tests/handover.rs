@@ -246,7 +246,7 @@ fn queues_go_to_a_member_that_more_nodes_reach() {
     let (mut world, ids) = queues(6);
     let apart: BTreeSet<_> = [(1, 2), (2, 1)].map(|(a, b)| (NodeId(a), NodeId(b))).into();
     let moves = |world: &World, live: &[u64], apart: &BTreeSet<_>| {
-        let planned = match next_moves_within_reach(&world.state, &set(live), apart, 99) {
+        let planned = match next_moves_within_reach(&world.state, &set(live), apart, 99).into_iter().next() {
             Some(Command::PlanHandovers { moves }) => moves,
             _ => Vec::new(),
         };

@@ -9,6 +9,7 @@ mod deduplication;
 mod deletion;
 mod groups;
 mod handover;
+mod homes;
 mod impairments;
 mod jms;
 mod mqtt;

@@ -16,7 +16,9 @@ use crate::step::{CatalogRequest, QueueInfo, Transfers};
 impl LocalQueue {
     /// The applied catalog has changed the queue.
     pub(crate) fn assigned(&mut self, info: QueueInfo, turn: &mut Turn<'_>) {
-        let QueueInfo { assignment, handover, avoided, witnesses, generation, auto_delete, rules, .. } = info;
+        let QueueInfo {
+            assignment, handover, avoided, bypass_floor, witnesses, generation, auto_delete, rules, ..
+        } = info;
         self.generation = generation;
         self.auto_delete = auto_delete && !rules.standby;
         let has_grown = rules.partition.count > self.rules.partition.count;
@@ -49,7 +51,7 @@ impl LocalQueue {
         }
         if let Some(copy) = &mut self.copy {
             copy.replica.allow_format_3(self.rules.supports(Capability::Envelopes));
-            copy.replica.avoid(avoided);
+            copy.replica.set_bypass(avoided, bypass_floor);
             copy.replica.set_archiving(self.rules.archive.is_some() && self.retained_until.is_none());
             copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream(_)));
         }

@@ -175,6 +175,8 @@ pub struct Lagging {
 impl Lagging {
     /// The word in `state` for a copy that waits for an operator (§5.3).
     pub const WAITS: &'static str = "unsynchronised";
+    /// The word for a copy that is up to date, but on an impaired node (§6.13).
+    pub const BYPASSED: &'static str = "bypassed";
 }
 
 /// Another site that shares a queue (§4.9).

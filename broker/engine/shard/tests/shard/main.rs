@@ -37,6 +37,7 @@ fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> Queue
         assignment,
         handover: None,
         avoided: Vec::new(),
+        bypass_floor: 0,
         witnesses,
         generation: 0,
         auto_delete: false,

@@ -131,6 +131,8 @@ export function balanceSection(view) {
         `Imbalance: ${measures.join(', ')}`,
       ),
     ),
+    view.displaced > 0 &&
+      h('p', { class: 'none' }, `Leaders that a fault, a restart or a drain has displaced: ${view.displaced}`),
     isRunning && rebalancing(view.rebalance),
     view.decommissions.map(decommissioning),
     view.lost.map((/** @type {string} */ name) =>

@@ -18,7 +18,7 @@ const REPLICATION = [
   ['min-in-sync', 'In-sync replicas that a confirm requires: a number or majority'],
   ['durability', 'A confirm waits for the disks (fsync) or only for receipt (memory)'],
   ['synchronization', 'Synchronization of new replicas: automatic or manual'],
-  ['slow-replicas', 'Whether confirms wait for a slow node: bypass or wait'],
+  ['slow-replicas', 'Whether confirms wait for a slow node: bypass, bypass-all or wait'],
   ['unclean', 'If true, an out-of-sync replica can become leader, which loses messages'],
   ['unclean-after', 'Time to wait for an in-sync replica, such as 10s'],
   ['promote-on-shutdown', 'Whether an out-of-sync replica can lead after a shutdown: always or when-synced'],

@@ -41,6 +41,7 @@ function status(queue, node, down) {
       unsynchronised: 'The policy requires manual synchronization: an administrator must click “Synchronize”.',
       syncing: 'Synchronization is in progress. No action is needed.',
       comparing: 'Synchronization is in progress. No action is needed.',
+      bypassed: `Check the alarms of ${node}. The replica rejoins when the node recovers or the queue needs it.`,
       unreachable: `Check that ${node} is running and that the leader can reach it.`,
     }[/** @type {string} */ (lagging.state)];
     return {

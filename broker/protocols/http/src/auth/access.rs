@@ -81,6 +81,8 @@ pub(crate) const PEER_MONITORING: Rule = Rule::of(Tag::Monitoring, Scope::Peers)
 pub(crate) const PEER_ADMINISTRATOR: Rule = Rule::of(Tag::Administrator, Scope::Peers);
 /// Requests that another node forwards for a scrape of its metrics.
 pub(crate) const PEER_METRICS: Rule = Rule::of(Tag::Monitoring, Scope::PeerMetrics);
+/// Requests of another node for a health check, which has no login. The response names no object.
+pub(crate) const PEER_HEALTH: Rule = Rule { tag: None, scope: Scope::Peers };
 
 impl Rule {
     const fn of(tag: Tag, scope: Scope) -> Self {
@@ -224,7 +226,7 @@ pub(crate) async fn guard(api: Api, route: &str, rule: Rule, request: Request, n
 
 async fn admit(api: &Api, route: &str, rule: Rule, parts: &mut Parts) -> ApiResult<()> {
     let nodes_only = || refusal("User not authorised to access object").detailed("only nodes may use this route");
-    if rule == PEER_METRICS && !peers::is_from_node(&*api.cluster, route, parts) {
+    if [PEER_METRICS, PEER_HEALTH].contains(&rule) && !peers::is_from_node(&*api.cluster, route, parts) {
         return Err(nodes_only());
     }
     let is_public = match rule.scope {

@@ -122,12 +122,15 @@ fn handovers(
     // A restart chooses another successor if the preferred one cannot lead.
     let is_wanted =
         |command: &Command| matches!(command, Command::PlanHandovers { moves } if moves.iter().all(|it| it.2 == to));
-    let commands: Option<_> =
+    let commands: Option<Vec<_>> =
         led_elsewhere.map(|(id, _)| catalog.restart(id, Some(to), &live).filter(is_wanted)).collect();
-    commands.ok_or_else(|| {
+    let mut commands = commands.ok_or_else(|| {
         let causes = "the queue is down, or the node is drained, stopping, impaired or losing its replica";
         ApiError::conflict(format!("the node cannot lead {} now: {causes}", queue.resource()))
-    })
+    })?;
+    // The choice also holds if the node already leads, or takes over from an impaired one.
+    commands.extend(catalog.homes_command(catalog.partitions(id).map(|(id, _)| (id, to)).collect()));
+    Ok(commands)
 }
 
 /// The catalog commands for an action, one for each partition that it concerns.

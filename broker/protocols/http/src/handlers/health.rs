@@ -1,6 +1,5 @@
 //! Health checks for load balancers and orchestrators, and those of RabbitMQ's API.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
@@ -9,19 +8,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use chrono::DateTime;
 use serde_json::{Value, json};
-use warren_catalog::Queue;
 use warren_http_client::model::{HealthView, NodeRow};
-use warren_policy::Placement;
-use warren_replication::types::{Member, NodeId};
 use warren_tls::FileExpiry;
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
 use crate::handlers::nodes::find_row;
 use crate::state::Api;
-
-const WOULD_LOSE_MAJORITY: &str = "stopping this node would leave the cluster without a majority";
-const WOULD_LOSE_COPY: &str = "stopping this node would take a copy from a queue whose mirrors have not caught up";
 
 /// Whether the node serves clients.
 pub(crate) async fn serving(api: Api) -> ApiResult<Json<HealthView>> {
@@ -59,46 +52,6 @@ pub(crate) async fn ready(api: Api) -> Response {
     }
 }
 
-/// Fails while waiting for other nodes would make a stop safer: the majority depends on this node, or a queue would
-/// lose a copy before its other mirrors have caught up. The reasons begin alike, because hooks look for those words.
-pub(crate) async fn stoppable(api: Api) -> Response {
-    let (voters, others) = count_voters(&api, &api.cluster.nodes());
-    if api.cluster.health().is_err() {
-        return ok().into_response();
-    }
-    if voters > 2 && others == voters / 2 {
-        return failed(WOULD_LOSE_MAJORITY, json!({}));
-    }
-    let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
-    let here = api.cluster.process().node;
-    let awaits_mirrors = api.cluster.catalog().queues().any(|(_, queue)| awaits_mirror(queue, here, &live));
-    if awaits_mirrors { failed(WOULD_LOSE_COPY, json!({})) } else { ok().into_response() }
-}
-
-/// Whether a queue with an in-sync replica on this node has a mirror that is worth waiting for: one that is catching up,
-/// or one that is down while the queue cannot do without this node.
-fn awaits_mirror(queue: &Queue, here: NodeId, live: &BTreeSet<NodeId>) -> bool {
-    let assignment = &queue.assignment;
-    let has = |members: &BTreeSet<Member>, node: NodeId| members.iter().any(|member| member.node == node);
-    if assignment.leader.is_none() || !has(&assignment.isr, here) {
-        return false;
-    }
-    let is_current =
-        |node: NodeId| live.contains(&node) && (has(&assignment.isr, node) || has(&assignment.trailing, node));
-    let others = assignment.replicas.iter().filter(|node| **node != here && is_current(**node)).count();
-    let is_critical = others < assignment.min_in_sync.max(1) as usize;
-    queue.target.iter().filter(|node| **node != here && !is_current(**node)).any(|node| match live.contains(node) {
-        true => assignment.manual.as_ref().is_none_or(|allowed| has(allowed, *node)),
-        false => is_critical,
-    })
-}
-
-/// The number of the catalog's voters, and of those besides this node that are alive.
-fn count_voters(api: &Api, nodes: &[NodeRow]) -> (usize, usize) {
-    let voters = nodes.iter().filter(|node| ["leader", "follower"].contains(&node.raft.as_str()));
-    (voters.clone().count(), voters.filter(|node| node.alive && node.name != api.cluster.name()).count())
-}
-
 pub(crate) fn ok() -> Json<Value> {
     Json(json!({ "status": "ok" }))
 }
@@ -113,6 +66,14 @@ pub(crate) fn failed(reason: &str, mut more: Value) -> Response {
 pub(crate) async fn in_service(api: Api) -> Response {
     match check_serving(&api) {
         Ok(()) => ok().into_response(),
+        Err(error) => failed(error.reason(), json!({})),
+    }
+}
+
+/// Whether the node would serve one more client.
+pub(crate) async fn accepting(api: Api) -> Response {
+    match check_serving(&api) {
+        Ok(()) => room(api).await,
         Err(error) => failed(error.reason(), json!({})),
     }
 }
@@ -261,45 +222,4 @@ pub(crate) async fn old_of(api: Api, Path(name): Path<String>) -> ApiResult {
         return Ok(old(api).await);
     }
     Ok(if node.alive { alarms_of(std::slice::from_ref(node)) } else { failed("the node is down", json!({})) })
-}
-
-/// Whether the other nodes can continue without this node: they have a majority, and all of each queue.
-pub(crate) async fn critical(user: User, api: Api) -> Response {
-    let nodes = api.cluster.nodes();
-    if nodes.len() == 1 {
-        return Json(json!({ "status": "ok", "reason": "single node cluster" })).into_response();
-    }
-    let (voters, others) = count_voters(&api, &nodes);
-    let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
-    let catalog = api.cluster.catalog();
-    let Some(here) = catalog.node_named(api.cluster.name()).map(warren_catalog::Node::id) else {
-        return ok().into_response();
-    };
-    let stops = catalog.queues().filter(|(_, queue)| {
-        let assignment = &queue.assignment;
-        let others = |members: &BTreeSet<Member>| {
-            members.iter().filter(|member| member.node != here && live.contains(&member.node)).count()
-        };
-        let (in_sync, trailing) = (others(&assignment.isr), others(&assignment.trailing));
-        queue.plan.placement != Placement::Local
-            && assignment.isr.iter().any(|member| member.node == here)
-            && (in_sync == 0 || in_sync + trailing < assignment.min_in_sync as usize)
-    });
-    let stops: Vec<_> = stops.map(|(_, queue)| queue).collect();
-    let queues: Vec<Value> = stops
-        .iter()
-        .filter(|queue| user.sees(&catalog, &queue.vhost))
-        .map(|queue| {
-            let readable = format!("queue '{}' in vhost '{}'", queue.name, queue.vhost);
-            let kind = queue.kind().name();
-            json!({ "name": queue.name, "readable_name": readable, "virtual_host": queue.vhost, "type": kind })
-        })
-        .collect();
-    if others <= voters / 2 {
-        return failed(WOULD_LOSE_MAJORITY, json!({ "queues": queues }));
-    }
-    if stops.is_empty() {
-        return ok().into_response();
-    }
-    failed("stopping this node would leave some queues with too few in-sync replicas", json!({ "queues": queues }))
 }

@@ -85,8 +85,15 @@ pub(crate) struct Among {
     kind: Option<String>,
 }
 
+/// A rebalance of the leaders.
+struct LeaderPlan {
+    moves: Vec<(Move, MoveRow)>,
+    /// Keeps displaced leaders from returning afterwards.
+    homes: Option<Command>,
+}
+
 impl Among {
-    fn moves(&self, api: &Api, user: &User) -> ApiResult<Vec<(Move, MoveRow)>> {
+    fn plan(&self, api: &Api, user: &User) -> ApiResult<LeaderPlan> {
         let pattern = |source: &str| {
             Pattern::check(source)
                 .map(|()| Pattern::new(source))
@@ -113,18 +120,22 @@ impl Among {
             let partition = catalog.partition_number(step.queue);
             Some((step, MoveRow { queue, vhost, partition, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
         });
-        Ok(moves.collect())
+        Ok(LeaderPlan { moves: moves.collect(), homes: catalog.homes_command(catalog.superseded_returns(is_selected)) })
     }
 }
 
 /// The queues that rebalancing would hand over.
 pub(crate) async fn unbalanced(user: User, api: Api, Query(among): Query<Among>) -> ApiResult<Json<Vec<MoveRow>>> {
-    Ok(Json(among.moves(&api, &user)?.into_iter().map(|(_, row)| row).collect()))
+    Ok(Json(among.plan(&api, &user)?.moves.into_iter().map(|(_, row)| row).collect()))
 }
 
 /// Rebalances the leaders, and returns the queues that are going to be handed over.
 pub(crate) async fn rebalance(user: User, api: Api, Query(among): Query<Among>) -> ApiResult<Json<Vec<MoveRow>>> {
-    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = among.moves(&api, &user)?.into_iter().unzip();
+    let LeaderPlan { moves, homes } = among.plan(&api, &user)?;
+    if let Some(command) = homes {
+        api.cluster.propose(&user.name, command).await?;
+    }
+    let (moves, rows): (Vec<Move>, Vec<MoveRow>) = moves.into_iter().unzip();
     if !moves.is_empty() {
         let moves = moves.into_iter().map(|step| (step.queue, step.epoch, step.to)).collect();
         api.cluster.propose(&user.name, Command::PlanHandovers { moves }).await?;

@@ -38,6 +38,7 @@ pub(crate) mod sites;
 pub(crate) mod spans;
 pub(crate) mod standby;
 pub(crate) mod stats;
+pub(crate) mod stopping;
 pub(crate) mod stream_clients;
 pub(crate) mod streams;
 pub(crate) mod super_streams;

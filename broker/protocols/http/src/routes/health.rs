@@ -2,8 +2,8 @@
 
 use warren_definitions::fields::{Field, Kind, optional};
 
-use crate::auth::access::{ANY_USER, MANAGE, METRICS, OBSERVE, PUBLIC};
-use crate::handlers::{about, cluster_checks, health, metrics, policy_file};
+use crate::auth::access::{ANY_USER, MANAGE, METRICS, OBSERVE, PEER_HEALTH, PUBLIC};
+use crate::handlers::{about, cluster_checks, health, metrics, policy_file, stopping};
 use crate::routes::operations::Operations;
 
 const FOR_A_VHOST: &[Field] = &[optional("vhost", Kind::Text, "only queues of this virtual host")];
@@ -13,7 +13,8 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get("/health", PUBLIC, "Whether the node serves clients", health::serving)
         .get("/health/live", PUBLIC, "Liveness probe", health::live)
         .get("/health/ready", PUBLIC, "Readiness probe", health::ready)
-        .get("/health/stoppable", PUBLIC, "Whether the node can stop without waiting", health::stoppable)
+        .get("/health/stoppable", PUBLIC, "Whether the node can stop without waiting", stopping::stoppable)
+        .get(stopping::LOCAL, PEER_HEALTH, "Internal: bypassed mirrors that are up to date", stopping::local)
         .get("/health/primary", PUBLIC, "Whether this node serves clients of a virtual host", policy_file::is_primary)
         .query(&[FOR_A_VHOST])
         .get("/metrics", METRICS, "Metrics in the Prometheus text format", metrics::show)
@@ -24,8 +25,8 @@ pub(super) fn add(operations: Operations) -> Operations {
         .get(
             "/api/health/checks/ready-to-serve-clients",
             ANY_USER,
-            "Whether the node serves clients",
-            health::in_service,
+            "Whether the node serves clients and is below its connection limit",
+            health::accepting,
         )
         .get("/api/health/checks/alarms", ANY_USER, "Fails if any node has an alarm", health::alarms)
         .get("/api/health/checks/local-alarms", ANY_USER, "Fails if this node has an alarm", health::local_alarms)
@@ -52,13 +53,13 @@ pub(super) fn add(operations: Operations) -> Operations {
             "/api/health/checks/node-is-quorum-critical",
             OBSERVE,
             "Fails if stopping this node would cause an outage",
-            health::critical,
+            stopping::critical,
         )
         .get(
             "/api/health/checks/node-is-mirror-sync-critical",
             OBSERVE,
             "Same as node-is-quorum-critical",
-            health::critical,
+            stopping::critical,
         )
         .get(
             "/api/health/checks/below-node-connection-limit",

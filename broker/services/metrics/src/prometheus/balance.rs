@@ -18,6 +18,9 @@ pub(super) async fn register(registry: &mut Registry, cluster: &dyn Cluster) {
     let help = "Largest deviation of a node from the mean, as a fraction of the mean";
     registry.register("cluster_imbalance", help, imbalance);
 
+    let help = "Queues whose leader has not returned to its node after a fault, a restart or a drain";
+    gauge(registry, "cluster_leaders_displaced", help, catalog.displaced_leaders() as u64);
+
     let balancing = catalog.balancing();
     let running = balancing.running();
     let remaining = running.map_or(0, |rebalance| rebalance.waiting() + balancing.rebalancing() as u64);
