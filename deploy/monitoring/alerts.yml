@@ -202,6 +202,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has a {{ $labels.alarm }} alarm"
           runbook: "`warren status` names the cause. See docs/operations/troubleshooting.md#slow-or-partly-unreachable-nodes"
+      - alert: WarrenNodeLacksCpu
+        expr: avg_over_time(warren_scheduling_delay_seconds[2m]) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps waiting for a CPU"
+          runbook: "Check its CPU limit and the other load on its host. See docs/operations/troubleshooting.md#cpu-starvation"
       - alert: WarrenSwitchoverIsIncomplete
         expr: max by (job) (warren_node_alarm{alarm="stepped-down"}) == 1
         for: 2m

@@ -31,7 +31,7 @@ pub struct Discovery {
     pub silent: usize,
     /// The number of addresses of the seed, if there is a single seed and it includes this node.
     pub listed: Option<usize>,
-    /// Whether gossip shows enough nodes to form the cluster or to elect its leader.
+    /// Whether gossip shows enough nodes to form the cluster or to elect its leader, or shows all nodes.
     pub has_enough: bool,
     /// Whether this node cannot send to any other seed, so that starting more nodes does not help.
     pub is_isolated: bool,
@@ -59,15 +59,19 @@ pub(crate) async fn discover(core: &Core) -> Discovery {
 
 fn has_enough(core: &Core) -> bool {
     let Some((gossip, _)) = core.gossip().zip(core.raft()) else { return false };
-    if !core.voters().is_empty() {
-        return core.sees_majority();
-    }
     let (roster, expected) = (gossip.roster().borrow().clone(), core.config.expected_size);
+    // This includes the nodes that have lost their disks. They cannot vote, but need not be started either.
+    let running: BTreeSet<_> = roster.keys().map(|process| process.node).collect();
+    let mut known = core.voters();
+    if !known.is_empty() {
+        known.extend(core.catalog.state().nodes().map(warren_catalog::Node::id));
+        return core.sees_majority() || known.is_subset(&running);
+    }
     match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {
         0 if surviving_cluster(&roster).is_some() => false,
         // A minority of the seeds also needs the first seed.
         0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
-        members => members >= expected,
+        members => members >= expected || running.len() >= expected.max(core.config.seeds.len()),
     }
 }
 

@@ -162,6 +162,21 @@ tests:
               summary: b has a slow-disk alarm
               runbook: "`warren status` names the cause. See docs/operations/troubleshooting.md#slow-or-partly-unreachable-nodes"
 
+  - name: one node stays short of CPU time, and another only briefly
+    interval: 1m
+    input_series:
+      - {series: 'warren_scheduling_delay_seconds{job="warren", instance="a"}', values: 0.2+0x6}
+      - {series: 'warren_scheduling_delay_seconds{job="warren", instance="b"}', values: 0 0 0 0 0 2 0}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: WarrenNodeLacksCpu, exp_alerts: []}
+      - eval_time: 6m
+        alertname: WarrenNodeLacksCpu
+        exp_alerts:
+          - exp_labels: {severity: warning, job: warren, instance: a}
+            exp_annotations:
+              summary: a keeps waiting for a CPU
+              runbook: "Check its CPU limit and the other load on its host. See docs/operations/troubleshooting.md#cpu-starvation"
+
   - name: a site stays stepped down
     interval: 1m
     input_series:

@@ -43,8 +43,9 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     else {
         return Vec::new();
     };
-    let file = match tempfile::tempfile_in(directory) {
-        Ok(file) => file,
+    // The file keeps its name until the end, because ZFS skips the sync of an unlinked file.
+    let (file, _name) = match tempfile::NamedTempFile::new_in(directory) {
+        Ok(file) => file.into_parts(),
         Err(error) => {
             let says = format!("{} is not writable: {error}", directory.display());
             return vec![Finding::problem(

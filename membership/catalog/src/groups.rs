@@ -43,6 +43,18 @@ impl State {
         closed.map(|(group, ..)| (group, self.primary(group)))
     }
 
+    /// Whether this node is the only one for the clients of some groups of a vhost, but none of their queues has a leader.
+    /// That is the state of a backup that was not in sync when its primary failed.
+    #[must_use]
+    pub fn is_primary_without_leaders(&self, vhost: &str, node: NodeId) -> bool {
+        let is_own = |(group, settings, primary): &(&Group, &PrimaryBackup, NodeId)| {
+            group.vhost == vhost && settings.clients == Clients::Primary && *primary == node
+        };
+        let mut queues = self.groups().filter(is_own).flat_map(|(group, ..)| self.queues_of(group)).peekable();
+        // The first condition spares a healthy cluster the pass over its queues.
+        self.down().next().is_some() && queues.peek().is_some() && queues.all(|(_, it)| it.assignment.leader.is_none())
+    }
+
     fn queues_of(&self, group: &Group) -> impl Iterator<Item = (QueueId, &super::Queue)> {
         self.queues().filter(move |(_, queue)| queue.plan.group.as_ref() == Some(group))
     }

@@ -49,6 +49,10 @@ impl Core {
         let times =
             report.paths.values().filter_map(|path| if let Path::RoundTrip(it) = path { Some(*it) } else { None });
         let nearest = times.min().filter(|time| Duration::from_micros(*time) > self.config.timing.renewal())?;
+        let delay = self.health.latest().longest_delay();
+        if delay >= nearest / 2 {
+            return Some(format!("the nodes wait for a CPU, which delays their messages by up to {}", millis(delay)));
+        }
         Some(format!("the latency between the nodes, {} or more, is too high for cluster.lease", millis(nearest)))
     }
 }
@@ -63,7 +67,7 @@ pub(super) fn log_changes(core: &Core, before: &Observation, now: &Observation) 
         tracing::warn!("{}", describe(finding, &core.catalog.state()));
     }
     if now.is_empty() && !before.is_empty() {
-        tracing::info!("the disks and connections of all live nodes work again");
+        tracing::info!("all live nodes are healthy again");
     }
 }
 
@@ -74,6 +78,7 @@ fn describe(Finding { node, symptom }: &Finding, state: &State) -> String {
         Symptom::SlowDisk { sync, usual } => {
             format!("slow-disk: {own} syncs in {}, the others in {}", millis(sync), millis(usual))
         }
+        Symptom::Starved { delay } => format!("cpu-starvation: {own} repeatedly waits {} for a CPU", millis(delay)),
         Symptom::NoLease => format!("no-lease: {own} gets no lease from the catalog leader"),
         Symptom::Unreachable { peer, port } => {
             format!("unreachable: {own} cannot reach {} on {}", state.name_of(peer), ports(peer, port, state))

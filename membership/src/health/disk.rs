@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::PERIOD;
 use super::gauge::Gauge;
+use super::scheduling::RunQueue;
 use crate::clock;
 use crate::core::Core;
 
@@ -26,9 +27,12 @@ pub(super) async fn probe(core: Arc<Core>) {
         let (database, gauge) = (file.is_none().then(|| core.database.clone()), Arc::clone(&core.health.disk));
         let measure = move || {
             let probe = file.or_else(|| database?.probe().ok())?;
+            let mut run_queue = RunQueue::default();
+            run_queue.take_wait();
             gauge.lock().begin();
             probe.sync().ok()?;
-            Some((probe, gauge.lock().end()))
+            let wait = run_queue.take_wait();
+            Some((probe, gauge.lock().end_without(wait)))
         };
         let (probe, latency) = tokio::task::spawn_blocking(measure).await.ok().flatten().unzip();
         if probe.is_none() {

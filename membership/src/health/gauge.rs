@@ -26,7 +26,13 @@ impl Gauge {
 
     /// Ends the running probe, and returns its duration.
     pub(super) fn end(&mut self) -> Duration {
-        *self.last.insert(self.running.take().map(|began| began.elapsed()).unwrap_or_default())
+        self.end_without(Duration::ZERO)
+    }
+
+    /// Like [`Self::end`], but leaves out the time that the probe has waited for a CPU.
+    pub(super) fn end_without(&mut self, wait: Duration) -> Duration {
+        let elapsed = self.running.take().map(|began| began.elapsed()).unwrap_or_default();
+        *self.last.insert(elapsed.saturating_sub(wait))
     }
 
     /// Takes a sample, and returns the latency in microseconds. There is none until a probe has ended.

@@ -73,7 +73,7 @@ impl DirectoryLock {
         for directory in [rebuild::DUE, rebuild::COMPLETE].map(|name| self.data.join(name)) {
             removed(&directory, fs::remove_dir_all(&directory))?;
         }
-        for file in ["vouched", reserve::FILE].map(|name| self.data.join(name)) {
+        for file in ["vouched", reserve::FILE, crate::probe::FILE].map(|name| self.data.join(name)) {
             removed(&file, fs::remove_file(&file))?;
         }
         files::sync_directory(&self.data)

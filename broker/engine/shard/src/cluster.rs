@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use warren_replication::lease;
+use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Boot, Clock, Moment, NodeId, Process};
 
 use crate::settings::Settings;
@@ -15,6 +17,10 @@ pub(crate) struct Cluster {
     pub(crate) wall: u64,
     pub(crate) me: Process,
     pub(crate) lease: Moment,
+    /// The microseconds by which the leases of other nodes may be extended.
+    pub(crate) lease_extension: u64,
+    /// See [`crate::step::Input::Allowance`].
+    pub(crate) allowance: u64,
     pub(crate) live: BTreeSet<Process>,
     /// When processes that are no longer live were last seen live.
     pub(crate) left: BTreeMap<Process, Moment>,
@@ -36,6 +42,8 @@ impl Cluster {
             wall: 0,
             me,
             lease: Moment(0),
+            lease_extension: 0,
+            allowance: 0,
             live: BTreeSet::new(),
             left: BTreeMap::new(),
             boots: FxHashMap::default(),
@@ -56,9 +64,28 @@ impl Cluster {
         self.now < self.lease
     }
 
+    /// The microseconds after which every lease that was requested until now has ended (§6.7).
+    pub(crate) fn lease_wait(&self) -> u64 {
+        let extension = if mutation::on(Mutation::IgnoreExtension) { 0 } else { self.lease_extension };
+        self.settings.lease_wait() + lease::wait(extension)
+    }
+
+    /// How long a new leader waits for claims, in microseconds. A silent node may deliver until its lease has ended.
+    pub(crate) fn reattach_grace(&self) -> u64 {
+        if mutation::on(Mutation::NoGrace) {
+            return 0;
+        }
+        (self.settings.reattach_grace + self.lease_extension).max(self.lease_wait())
+    }
+
     /// Whether this process is connected.
     pub(crate) fn linked(&self, process: Process) -> bool {
         process == self.me || self.links.get(&process.node) == Some(&process)
+    }
+
+    /// Whether a live process of this node is connected.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        self.links.get(&node).is_some_and(|process| self.live.contains(process))
     }
 
     /// Whether this process has certainly exited, because a later boot of its node is registered.

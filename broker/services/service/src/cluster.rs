@@ -86,10 +86,14 @@ pub struct NodeStats {
     pub max_connections: u64,
     /// Microseconds until the node's lease expires; 0 if it has expired.
     pub lease_left: u64,
+    /// The time by which leases may be longer than configured, because the cluster is slow or was so recently.
+    pub lease_extension: Duration,
     /// Nodes to which a peer link is up.
     pub links_up: u64,
     /// How long the disk takes for a small write and its sync, if it was measured.
     pub sync: Option<Duration>,
+    /// How long the node has repeatedly been kept from running in the last seconds.
+    pub scheduling_delay: Duration,
     /// The round-trip time to each node that answers, by its name.
     pub round_trips: Vec<(String, Duration)>,
     /// Counters of client activity since the node started.

@@ -248,6 +248,7 @@ impl Cluster for FakeCluster {
         (by_time[3], by_time[14]) = (4, 1);
         NodeStats {
             sync: None,
+            scheduling_delay: Duration::ZERO,
             round_trips: Vec::new(),
             spilled: 0,
             scrub: Some(Default::default()),
@@ -258,6 +259,7 @@ impl Cluster for FakeCluster {
             consumers: 1,
             uptime: Duration::from_secs(60),
             lease_left: self.lease_left.load(Ordering::Relaxed),
+            lease_extension: Duration::ZERO,
             links_up: 2,
             channels: 4,
             counters: Counters { published: 7, ..Counters::default() },

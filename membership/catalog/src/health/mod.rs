@@ -5,14 +5,17 @@
 //! own in the catalog. The model does no I/O, so the simulators use it too.
 
 mod monitor;
+mod scheduling;
 mod symptoms;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_replication::types::NodeId;
 
 pub use monitor::{Assessment, Monitor};
+pub use scheduling::{SchedulingDelay, explained_observations};
 pub use symptoms::{Finding, Port, Symptom};
 
 /// The highest [`Report::lease_gap`]. A node that has had no lease for this many seconds is down, whatever the cause.
@@ -30,11 +33,23 @@ pub struct Report {
     pub lease_gap: u64,
     /// Whether it has recently read gossip too slowly. Its own socket may then have dropped datagrams.
     pub has_gossip_backlog: bool,
+    /// How long it has been kept from running. Releases up to 0.5.0 report no delay.
+    pub scheduling: SchedulingDelay,
+    /// For how long its gossip has been overdue at the observer. It may be in a pause that it cannot report yet.
+    #[serde(skip)]
+    pub overdue: u64,
     /// The state of its connections to the other nodes' membership ports.
     pub paths: BTreeMap<NodeId, Path>,
     /// The nodes from which it receives data on the replication port. All releases gossip this separately.
     #[serde(skip)]
     pub links: Option<BTreeSet<NodeId>>,
+}
+
+impl Report {
+    /// The longest time for which the node has, or may have, recently been kept from running.
+    fn possible_delay(&self) -> u64 {
+        self.scheduling.longest.max(self.overdue)
+    }
 }
 
 /// The way from one node to the membership port of another.
@@ -61,8 +76,9 @@ impl Path {
     }
 }
 
-/// Why a node is relieved of its work, from the mildest reason to the most severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Why a node is relieved of its work. A more severe reason compares as greater. The order of the variants is part of
+/// the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Impairment {
     /// It works again, but not for long enough to be trusted.
     Recovering,
@@ -74,9 +90,34 @@ pub enum Impairment {
     CutOff,
     /// It is dead, or has no lease.
     Down,
+    /// It waits for a CPU much longer than most nodes. Since cluster version 11.
+    Starved,
+}
+
+impl Ord for Impairment {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.severity().cmp(&other.severity())
+    }
+}
+
+impl PartialOrd for Impairment {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl Impairment {
+    const fn severity(self) -> u8 {
+        match self {
+            Self::Recovering => 0,
+            Self::SlowNetwork => 1,
+            Self::SlowDisk => 2,
+            Self::Starved => 3,
+            Self::CutOff => 4,
+            Self::Down => 5,
+        }
+    }
+
     /// Whether the node still does all its work, however slowly.
     #[must_use]
     pub fn is_serving(self) -> bool {
@@ -90,6 +131,7 @@ impl Impairment {
             Self::Recovering => "recovering",
             Self::SlowNetwork => "slow-network",
             Self::SlowDisk => "slow-disk",
+            Self::Starved => "cpu-starvation",
             Self::CutOff => "cut-off",
             Self::Down => "down",
         }

@@ -1,7 +1,7 @@
 //! Compares the reports of the live nodes at one moment.
 //!
 //! Latency is always judged against what a majority achieves. A load that slows all nodes therefore
-//! causes no symptom.
+//! causes no symptom of a disk or a network, and neither does a latency that the scheduling delay accounts for.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,9 @@ use super::{Path, Report};
 
 /// A latency is a symptom if it exceeds the usual one by this factor.
 const OUTLIER_FACTOR: u64 = 4;
+/// A sync may take the scheduling delay divided by this. The probe leaves out its own wait for a CPU, so only that of the
+/// file system's threads remains.
+const SYNC_DELAY_DIVISOR: u64 = 4;
 
 /// The ports on which two nodes cannot communicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub enum Port {
 pub enum Symptom {
     /// The node's syncs take this long.
     SlowDisk { sync: u64, usual: u64 },
+    /// The node repeatedly waits this long for a CPU.
+    Starved { delay: u64 },
     /// The node has no lease, although most nodes have one.
     NoLease,
     /// The node cannot communicate with the peer.
@@ -43,7 +48,7 @@ impl Symptom {
     /// The other end, if the symptom concerns a connection.
     pub(super) const fn peer_mut(&mut self) -> Option<&mut NodeId> {
         match self {
-            Self::SlowDisk { .. } | Self::NoLease => None,
+            Self::SlowDisk { .. } | Self::Starved { .. } | Self::NoLease => None,
             Self::Unreachable { peer, .. }
             | Self::DropsLargePackets { peer }
             | Self::Lossy { peer, .. }
@@ -66,6 +71,10 @@ pub struct Finding {
 pub(super) enum Subject {
     Disk(NodeId),
     Lease(NodeId),
+    /// The node is starved.
+    Cpu(NodeId),
+    /// The node is starved, and most nodes are far from that.
+    CpuOutlier(NodeId),
     /// The two nodes cannot communicate.
     Broken(NodeId, NodeId),
     /// The two nodes communicate badly, or not at all.
@@ -75,8 +84,23 @@ pub(super) enum Subject {
 impl Subject {
     pub(super) const fn nodes(self) -> [NodeId; 2] {
         match self {
-            Self::Disk(node) | Self::Lease(node) => [node, node],
+            Self::Disk(node) | Self::Lease(node) | Self::Cpu(node) | Self::CpuOutlier(node) => [node, node],
             Self::Broken(one, other) | Self::Poor(one, other) => [one, other],
+        }
+    }
+
+    /// The scheduling delay that may be the real cause of a symptom, in microseconds.
+    pub(super) fn possible_delay(self, reports: &Reports<'_>) -> u64 {
+        let of = |node: NodeId| reports.get(&node).map_or(0, |report| report.possible_delay());
+        match self {
+            Self::Cpu(_) | Self::CpuOutlier(_) => 0,
+            Self::Disk(node) => of(node),
+            // Any other node may be the catalog leader.
+            Self::Lease(node) => {
+                let others = reports.keys().copied().filter(|other| *other != node);
+                of(node).saturating_add(others.map(of).max().unwrap_or(0))
+            }
+            Self::Broken(one, other) | Self::Poor(one, other) => of(one).saturating_add(of(other)),
         }
     }
 }
@@ -91,8 +115,17 @@ pub(super) fn symptoms(reports: &Reports<'_>) -> BTreeMap<Subject, Symptom> {
     let usual_sync = syncs.get(syncs.len().saturating_sub(1) / 2).copied();
     let most_have_leases = reports.values().filter(|report| report.lease_gap == 0).count() * 2 > reports.len();
     let usual_round_trip = usual_round_trip(reports);
+    let usual_delay = of_majority(reports.values().map(|report| report.possible_delay()).collect()).unwrap_or(0);
     for (&node, report) in reports {
-        if let Some((sync, usual)) = report.sync.zip(usual_sync).filter(|it| is_outlier(*it, report.tolerance)) {
+        let delay = report.scheduling.recurring;
+        if report.scheduling.is_starvation() {
+            found.insert(Subject::Cpu(node), Symptom::Starved { delay });
+            if is_outlier((delay, usual_delay), report.tolerance) {
+                found.insert(Subject::CpuOutlier(node), Symptom::Starved { delay });
+            }
+        }
+        let tolerance = report.tolerance.max(delay / SYNC_DELAY_DIVISOR);
+        if let Some((sync, usual)) = report.sync.zip(usual_sync).filter(|it| is_outlier(*it, tolerance)) {
             found.insert(Subject::Disk(node), Symptom::SlowDisk { sync, usual });
         }
         if report.lease_gap > 0 && most_have_leases {
@@ -164,7 +197,10 @@ impl Pair<'_> {
         // The datagrams that an overloaded node drops say nothing about the network.
         let loss = loss.max().filter(|_| !one.has_gossip_backlog && !other.has_gossip_backlog);
         loss.map(|percent| Symptom::Lossy { peer, percent }).or_else(|| {
-            let tolerance = one.tolerance.max(other.tolerance);
+            // A delay sums up all waits of an observation, and a probe meets only some. Both ends together would hide a
+            // slow link on a busy machine.
+            let delay = one.scheduling.recurring.max(other.scheduling.recurring);
+            let tolerance = one.tolerance.max(other.tolerance).saturating_add(delay);
             let (round_trip, usual) = self.round_trip().zip(usual).filter(|it| is_outlier(*it, tolerance))?;
             Some(Symptom::SlowLink { peer, round_trip, usual })
         })

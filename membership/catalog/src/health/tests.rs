@@ -42,6 +42,18 @@ impl Cluster {
         self.report(from).paths.insert(NodeId(to), path);
     }
 
+    fn set_delay(&mut self, node: u64, longest: u64, recurring: u64) {
+        self.report(node).scheduling = SchedulingDelay { longest, recurring };
+    }
+
+    /// Gives node 3 a slow disk, no lease, and such paths.
+    fn disturb(&mut self, path: Path) {
+        self.report(3).sync = Some(900 * MS);
+        self.report(3).lease_gap = MAX_LEASE_GAP;
+        self.set_path(1, 3, path);
+        self.set_path(2, 3, path);
+    }
+
     fn after(&mut self, observations: usize) -> Assessment {
         (0..observations).map(|_| self.monitor.observe(&self.reports)).last().unwrap()
     }
@@ -164,4 +176,77 @@ fn a_restarted_node_gets_time_to_connect() {
     cluster.reports.insert(process(3, 2), Report { links: Some(BTreeSet::new()), ..report });
     assert_eq!(cluster.impaired_after(2 * A_WHILE), []);
     assert_eq!(cluster.impaired_after(A_WHILE), [(3, Impairment::CutOff)]);
+}
+
+const BAD_PATHS: [Path; 4] = [Path::RoundTrip(2_000 * MS), Path::Lossy(60), Path::DropsLargePackets, Path::Silent];
+
+#[test]
+fn starvation_of_all_nodes_is_named_and_moves_nothing() {
+    for path in BAD_PATHS {
+        let mut cluster = Cluster::of(3);
+        (1..=3).for_each(|node| cluster.set_delay(node, 2_000 * MS, 1_000 * MS));
+        cluster.disturb(path);
+        let assessment = cluster.after(80);
+        let starved = |node| Finding { node: NodeId(node), symptom: Symptom::Starved { delay: 1_000 * MS } };
+        assert_eq!(assessment.findings, [1, 2, 3].map(starved), "{path:?}");
+        assert!(assessment.impaired.is_empty() && assessment.apart.is_empty(), "{assessment:?}");
+        assert_eq!(assessment.better_leaders(process(3, 1)), []);
+    }
+}
+
+#[test]
+fn a_first_pause_is_no_symptom_before_or_after_it_is_reported() {
+    for path in BAD_PATHS {
+        let mut cluster = Cluster::of(3);
+        cluster.disturb(path);
+        for _ in 0..20 {
+            cluster.report(3).overdue += Monitor::PERIOD;
+            assert_eq!(cluster.after(1).findings, [], "{path:?}");
+        }
+        cluster.report(3).overdue = 0;
+        cluster.set_delay(3, 20 * Monitor::PERIOD, MS);
+        assert_eq!(cluster.after(25).findings, [], "{path:?}");
+    }
+}
+
+#[test]
+fn a_node_at_its_cpu_quota_has_no_symptom() {
+    let mut cluster = Cluster::of(3);
+    cluster.set_delay(1, 190 * MS, 180 * MS);
+    cluster.report(1).sync = Some(45 * MS);
+    cluster.set_path(2, 1, Path::RoundTrip(190 * MS));
+    cluster.set_path(3, 1, Path::RoundTrip(90 * MS));
+    assert_eq!(cluster.after(1_000).findings, []);
+}
+
+#[test]
+fn a_starved_node_is_impaired_only_among_healthy_ones() {
+    let mut cluster = Cluster::of(3);
+    cluster.set_delay(3, 900 * MS, 800 * MS);
+    cluster.set_delay(2, 300 * MS, MS);
+    assert_eq!(cluster.impaired_after(100), []);
+    cluster.set_delay(2, 50 * MS, MS);
+    assert_eq!(cluster.impaired_after(A_WHILE), [(3, Impairment::Starved)]);
+    assert_eq!(cluster.after(1).findings.len(), 1);
+    assert!(Impairment::Starved.is_serving());
+}
+
+#[test]
+fn a_busy_machine_only_postpones_the_verdict_on_a_real_fault() {
+    let cases = [(Path::RoundTrip(300 * MS), Impairment::SlowNetwork), (Path::Silent, Impairment::CutOff)];
+    for (path, impairment) in cases {
+        let mut cluster = Cluster::of(3);
+        cluster.set_delay(1, 350 * MS, 150 * MS);
+        cluster.set_delay(3, 150 * MS, 150 * MS);
+        cluster.set_path(1, 3, path);
+        cluster.set_path(2, 3, path);
+        assert!((0..30).all(|_| cluster.after(1).apart.is_empty()), "one link is judged before the other");
+        assert_eq!(cluster.impaired_after(1), [(3, impairment)]);
+        cluster.set_delay(3, 9_000 * MS, 50 * MS);
+        assert_eq!(cluster.impaired_after(25), [(3, impairment)], "a pause does not end the verdict");
+    }
+    let mut cluster = Cluster::of(3);
+    cluster.set_delay(2, 200 * MS, 150 * MS);
+    cluster.report(2).sync = Some(100 * MS);
+    assert_eq!(cluster.impaired_after(2 * A_WHILE), [(2, Impairment::SlowDisk)]);
 }

@@ -129,6 +129,8 @@ function findings(view, unwell, broken, site) {
           'Publishers are throttled by backup lag',
           `${more ? `${more}. ` : ''}Check the load on the backup node, or raise max-lag in the policy.`,
         );
+      else if (kind === 'cpu-starvation')
+        warn(`${node.name} is short of CPU time`, `${more}. Check its CPU limit and the other load on its host.`);
       else if (IMPAIRMENTS.has(kind))
         warn(`${node.name} ${IMPAIRMENTS.get(kind)}`, `${more}. Healthier nodes take over its queues where they can.`);
       // A site that has stepped down has one finding for all its nodes.

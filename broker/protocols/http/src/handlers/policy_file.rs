@@ -52,7 +52,7 @@ fn default_vhost() -> String {
 }
 
 /// For load balancers: whether this node serves AMQP clients of a vhost. Backups do not, nor does
-/// any node of a drained site.
+/// a primary whose queues are all down, or any node of a drained site.
 pub(crate) async fn is_primary(api: Api, Query(Vhost { vhost }): Query<Vhost>) -> ApiResult<Json<HealthView>> {
     let unavailable = |reason| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason);
     health::check_serving(&api)?;
@@ -73,6 +73,9 @@ pub(crate) async fn is_primary(api: Api, Query(Vhost { vhost }): Query<Vhost>) -
     if let Some((group, primary)) = here {
         let primary = primary.map_or("nobody", |node| node.name.as_str());
         return Err(unavailable(format!("a backup of policy '{}'; the primary is {primary}", group.policy)));
+    }
+    if node.is_some_and(|node| catalog.is_primary_without_leaders(&vhost, node.id())) {
+        return Err(unavailable("this node is the primary, but all of its queues are down".to_owned()));
     }
     if let Some(whither) = sites::rejection(&catalog, api.cluster.configured_name(), &vhost) {
         return Err(unavailable(whither));

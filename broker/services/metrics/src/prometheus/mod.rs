@@ -150,8 +150,10 @@ fn node(registry: &mut Registry, service: &Metrics) {
         channels,
         counters,
         lease_left,
+        lease_extension,
         links_up,
         sync,
+        scheduling_delay,
         round_trips,
         commits,
         resources,
@@ -168,7 +170,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
     gauge(registry, "channels", "Open channels", channels);
     clients(registry, &counters);
     gauge(registry, "links_up", "Number of connected peer nodes", links_up);
-    latencies(registry, sync, round_trips);
+    latencies(registry, sync, scheduling_delay, round_trips);
     let lease = Gauge::<f64, AtomicU64>::default();
     lease.set(lease_left as f64 / 1e6);
     registry.register_with_unit(
@@ -176,6 +178,14 @@ fn node(registry: &mut Registry, service: &Metrics) {
         "Time until the node's lease expires unless it is renewed",
         Unit::Seconds,
         lease,
+    );
+    let extension = Gauge::<f64, AtomicU64>::default();
+    extension.set(lease_extension.as_secs_f64());
+    registry.register_with_unit(
+        "lease_extension",
+        "Time by which leases are extended because the cluster is slow",
+        Unit::Seconds,
+        extension,
     );
     let turn = Gauge::<f64, AtomicU64>::default();
     turn.set(longest_turn.as_secs_f64());
@@ -249,7 +259,15 @@ fn node(registry: &mut Registry, service: &Metrics) {
 }
 
 /// The measurements by which the cluster finds slow nodes.
-fn latencies(registry: &mut Registry, sync: Option<Duration>, round_trips: Vec<(String, Duration)>) {
+fn latencies(
+    registry: &mut Registry,
+    sync: Option<Duration>,
+    scheduling_delay: Duration,
+    round_trips: Vec<(String, Duration)>,
+) {
+    let delay = Gauge::<f64, AtomicU64>::default();
+    delay.set(scheduling_delay.as_secs_f64());
+    registry.register_with_unit("scheduling_delay", "Recent recurring wait for a CPU", Unit::Seconds, delay);
     if let Some(sync) = sync {
         let gauge = Gauge::<f64, AtomicU64>::default();
         gauge.set(sync.as_secs_f64());
