@@ -14,6 +14,7 @@ use warren_store::Database;
 use crate::clock;
 use crate::cluster_time::Clocks;
 use crate::config::MembershipConfig;
+use crate::delays::Delays;
 use crate::forks::Forks;
 use crate::form::Promise;
 use crate::gossip::{Gossip, Roster};
@@ -44,6 +45,9 @@ pub(crate) struct Core {
     /// The leases that this process tracks as the Raft leader.
     pub(crate) leases: Leases,
     pub(crate) rounds: Rounds,
+    pub(crate) delays: Arc<Delays>,
+    /// When this node requested its latest lease.
+    pub(crate) lease_start: watch::Sender<Option<Moment>>,
     /// When this node's lease ends; `Moment(0)` if it has none.
     pub(crate) lease: watch::Sender<Moment>,
     /// Becomes true when the lease is released permanently.
@@ -93,15 +97,19 @@ impl Core {
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { config, process, address, database, peers, proposals, writes } = parts;
         let nonce = rand::random();
+        let catalog = Catalog::new(process, nonce);
+        let delays = Arc::new(Delays::new(config.timing.lease, catalog.lease_extension()));
         Self {
             process,
             nonce,
             address,
             database,
-            catalog: Catalog::new(process, nonce),
+            catalog,
             peers,
             liveness: Liveness::new(process),
-            leases: Leases::new(clock::micros(config.timing.lease_elsewhere())),
+            leases: Leases::new(clock::micros(config.timing.lease)),
+            delays,
+            lease_start: watch::Sender::default(),
             rounds: Rounds::default(),
             lease: watch::channel(Moment(0)).0,
             lease_released: watch::channel(false).0,
@@ -197,8 +205,8 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    fn new(span_micros: u64) -> Self {
-        Self { table: Mutex::new(LeaseTable::new(span_micros)), changed: watch::channel(()).0 }
+    fn new(lease_micros: u64) -> Self {
+        Self { table: Mutex::new(LeaseTable::new(lease_micros)), changed: watch::channel(()).0 }
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&LeaseTable) -> T) -> T {

@@ -56,6 +56,8 @@ struct Observation {
     vote: (u64, NodeId),
     /// The last contact with the leader.
     last_contact: Instant,
+    /// See [`crate::delays`].
+    allowance: Duration,
     /// Whether a voter has rejected this node because of its shorter log since the last poll.
     log_is_behind: bool,
 }
@@ -135,10 +137,12 @@ impl ElectionTimer {
             return Next::PollAt(until);
         }
         let last_led = self.led && observed.vote.1 == observed.me && observed.has_quorum;
+        // A vote takes one round trip, and the allowance covers four.
+        let votes_due = self.voted + self.election_timeout() + observed.allowance / 4;
         let earliest = match observed.leader {
             Some(leader) => {
                 let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
-                let silent_at = observed.last_contact.max(self.awake) + self.silence;
+                let silent_at = observed.last_contact.max(self.awake) + self.silence + observed.allowance;
                 if leader == observed.me || !(gone || now >= silent_at) {
                     self.since = None;
                     self.elections = 0;
@@ -149,10 +153,10 @@ impl ElectionTimer {
             }
             // This node was the last leader, so an election disrupts no other leader.
             None if last_led && self.elections < 2 => self.awake,
-            None if last_led => self.voted + self.election_timeout(),
+            None if last_led => votes_due,
             // Another node has campaigned. But a vote from before this node started is no evidence of the current
             // state.
-            None => (self.voted + self.election_timeout()).max(self.awake + self.silence),
+            None => votes_due.max(self.awake + self.silence),
         };
         let Some(rank) = self.rank(observed) else { return Next::PollAt(now + POLL_INTERVAL) };
         let since = *self.since.get_or_insert(now);
@@ -216,6 +220,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 has_crashed: metrics.current_leader.is_some_and(|leader| core.liveness.has_crashed(NodeId(leader))),
                 vote: (metrics.vote.leader_id.term, NodeId(metrics.vote.leader_id.node_id)),
                 last_contact: core.liveness.last_leader_contact(),
+                allowance: core.delays.allowance(),
                 log_is_behind: core.log_is_behind.swap(false, Ordering::Relaxed),
             }
         };

@@ -239,7 +239,7 @@ async fn is_port_closed(core: &Core, node: NodeId) -> bool {
     };
     for pause in PROBE_DELAYS {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
+        match core.delays.timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => return true,
         }

@@ -11,7 +11,9 @@ use warren_peer::catalog::Header;
 use warren_peer::catalog::catalog_client::CatalogClient;
 use warren_replication::types::NodeId;
 use warren_store::ClusterId;
-use warren_trust::{Trust, dialer};
+use warren_trust::{TcpTimeouts, Trust, dialer_with};
+
+use crate::delays::MAX_ALLOWANCE;
 
 /// The message size limit. It exceeds any Raft message: one read of the log, or one entry with a full batch.
 pub(crate) const MAX_MESSAGE: usize = 64 << 20;
@@ -121,13 +123,17 @@ impl Peers {
 }
 
 /// A client for an address. It connects when it is first used.
+///
+/// The kernel of a paused peer still acknowledges packets. TCP's short timeouts therefore detect a broken network, while
+/// those that need the peer's process are long.
 pub(crate) fn connect(address: &str, trust: &Trust, timeout: Duration) -> Option<Client> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+    let timeouts = TcpTimeouts { connect: timeout, unacknowledged: timeout.max(KEEP_ALIVE * 2) };
     let channel = endpoint
-        .connect_timeout(timeout)
+        .connect_timeout(timeout + MAX_ALLOWANCE)
         .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE + MAX_ALLOWANCE)
         .keep_alive_while_idle(true)
-        .connect_with_connector_lazy(dialer(trust));
+        .connect_with_connector_lazy(dialer_with(trust, Some(timeouts)));
     Some(CatalogClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE))
 }

@@ -19,7 +19,7 @@ use warren_replication::types::NodeId;
 
 use crate::core::Core;
 use crate::forks::Call;
-use crate::raft::{Batch, LogId, Outcomes};
+use crate::raft::{Batch, LogId, Outcomes, Raft};
 use crate::raft_leader::{Denied, stopped};
 
 /// The maximum number of commands in one batch.
@@ -35,6 +35,8 @@ const MAX_WRITES_IN_FLIGHT: usize = 2;
 pub(crate) const QUEUE_CAPACITY: usize = 4096;
 /// The retry delay. A change of leader ends it early.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long a batch waits for the response of a leader that has been replaced.
+const LAST_RESPONSE: Duration = Duration::from_millis(500);
 /// The timeout for one batch. The leader responds when all lease holders have applied it, which takes no longer than a
 /// lease.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -121,7 +123,7 @@ async fn submit_batch(core: &Core, batch: Vec<Proposal>, first: ProposalId) {
     let result = match propose_with_retries(core, commands, deadline).await {
         // The caller expects to read its write on this node. But the leader waits only for lease holders, and this node
         // may have lost its lease.
-        Ok(answered) => match tokio::time::timeout_at(deadline, core.await_applied(answered.index)).await {
+        Ok(answered) => match core.delays.timeout_at(deadline, core.await_applied(answered.index)).await {
             Ok(()) => Ok(answered.outcomes),
             Err(_) => Err(ProposeError::Unavailable(
                 "the change is committed, but this node has not applied it yet".to_owned(),
@@ -156,7 +158,7 @@ pub(crate) async fn propose_with_retries(
             Err(Denied::Refused(why)) => return Err(ProposeError::Denied(why)),
             Err(denied) => denied,
         };
-        if Instant::now() + RETRY_DELAY >= deadline {
+        if Instant::now() + RETRY_DELAY >= deadline + core.delays.allowance() {
             return Err(ProposeError::Unavailable(denied.to_string()));
         }
         core.await_leader_change(RETRY_DELAY).await;
@@ -178,10 +180,13 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
             Err(Denied::Unavailable("the response has the wrong length".to_owned()))
         }
     };
-    tokio::time::timeout_at(until, answered).await.unwrap_or_else(|_| {
-        let leader = core.catalog.state().name_of(leader);
-        Err(Denied::Unavailable(format!("no response from the leader, {leader}")))
-    })
+    tokio::select! {
+        answer = core.delays.timeout_at(until, answered) => answer.unwrap_or_else(|_| {
+            let leader = core.catalog.state().name_of(leader);
+            Err(Denied::Unavailable(format!("no response from the leader, {leader}")))
+        }),
+        () = core.await_successor(leader) => Err(Denied::NotLeader),
+    }
 }
 
 impl Core {
@@ -196,6 +201,16 @@ impl Core {
     pub(crate) async fn await_applied(&self, index: u64) {
         // This fails only when the node stops.
         let _ = self.catalog.applied().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Waits until another node leads, and the former leader has had time for a last response. A frozen one keeps its
+    /// connections open.
+    async fn await_successor(&self, leader: NodeId) {
+        if let Some(mut metrics) = self.raft().map(Raft::server_metrics) {
+            // This fails only when the node stops.
+            let _ = metrics.wait_for(|it| it.current_leader.is_some_and(|current| current != leader.0)).await;
+        }
+        tokio::time::sleep(LAST_RESPONSE).await;
     }
 
     /// Waits until the leader changes, or for `at_most`.

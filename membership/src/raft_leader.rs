@@ -118,7 +118,8 @@ impl Core {
                 let state = self.catalog.state();
                 let nodes = state.nodes().map(|node| (node.process.member(), Some(node.process.boot)));
                 let disks = nodes.chain(state.retired().map(|disk| (disk, None)));
-                self.leases.read(|table| table.blocked(index, clock::now(), disks))
+                let extension = state.lease_extension().awaited;
+                self.leases.read(|table| table.blocked(index, clock::now(), extension, disks))
             };
             let Some(end) = blocked else { return };
             tokio::select! {
@@ -303,7 +304,8 @@ impl Core {
         }
         let forget = Command::Forget { node, live, force };
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
-        if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now()))) {
+        let extension = self.catalog.state().lease_extension().awaited;
+        if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now(), extension))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }
         // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader is

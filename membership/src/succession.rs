@@ -33,17 +33,17 @@ impl Core {
     /// Whether this node has lost its leader too.
     pub(crate) async fn supports_election(&self, candidate: NodeId) -> bool {
         let timing = &self.config.timing;
+        let silence = (timing.silence + self.delays.allowance()) / 2;
         let Some(leader) = self.leader().filter(|leader| *leader != candidate) else { return true };
         if leader == self.node() {
             let expired_for = Duration::from_micros(clock::now().micros_since(*self.lease.borrow()));
-            return self.is_giving_way.load(Relaxed) || expired_for >= timing.silence / 2;
+            return self.is_giving_way.load(Relaxed) || expired_for >= silence;
         }
         // The candidate may have noticed the leader's end slightly earlier.
         let (mut changes, lease_end) =
             (self.liveness.changes(), self.liveness.last_leader_contact() + timing.raft_lease);
         let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
-        let max_silence =
-            if self.liveness.live_process(leader).is_some() { timing.silence / 2 } else { timing.raft_lease };
+        let max_silence = if self.liveness.live_process(leader).is_some() { silence } else { timing.raft_lease };
         has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
     }
 
@@ -84,7 +84,7 @@ pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> 
         }
         true
     };
-    timeout(core.config.timing.silence / 2, count).await.unwrap_or(false)
+    core.delays.timeout(core.config.timing.silence / 2, count).await.unwrap_or(false)
 }
 
 /// Makes another voter the leader. Returns when it is, or the attempt has failed.

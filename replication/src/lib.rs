@@ -20,6 +20,7 @@ mod invariants;
 mod isr;
 pub mod keys;
 mod leader;
+pub mod lease;
 mod log;
 mod marks;
 pub mod message;

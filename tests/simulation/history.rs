@@ -127,6 +127,11 @@ pub(crate) enum Fault {
         node: NodeId,
         ms: u64,
     },
+    /// The controller observes delays that call for this extension of the leases.
+    Delays {
+        extension: u64,
+        ms: u64,
+    },
     SlowDisk {
         node: NodeId,
         ms: u64,

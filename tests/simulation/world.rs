@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use warren_catalog::health::{Assessment, Monitor};
+use warren_catalog::lease_extension::Regulator;
 use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
@@ -92,7 +93,7 @@ enum Event {
     Due,
     LeaseAsk,
     LeaseGrant {
-        until: u64,
+        start: u64,
         applied: usize,
     },
     CatalogRequest {
@@ -135,6 +136,9 @@ enum Event {
     PutBack(Vec<Policy>),
 }
 
+/// The duration of a lease without an extension.
+const LEASE: u64 = 600 * MS;
+
 /// The time, the order within it, the node, the node's life, and the event's place.
 type Scheduled = Reverse<(u64, u64, usize, u64, usize)>;
 
@@ -148,6 +152,10 @@ struct Up {
     applied: usize,
     /// When the lease ends, on the node's own clock.
     lease: u64,
+    /// When its latest valid lease was requested.
+    lease_start: Option<u64>,
+    /// The extension of leases in its applied catalog.
+    lease_extension: u64,
     grants: Vec<(usize, u64)>,
     /// The effects of a turn, if the node fell asleep right after the turn.
     leaving: Option<Effects>,
@@ -213,6 +221,9 @@ pub(crate) struct World {
     free: Vec<usize>,
     nodes: Vec<Node>,
     net: Net,
+    regulator: Regulator,
+    /// The extension of leases that the controller wants, and until when.
+    delays: (u64, u64),
     bucket: Bucket,
     catalog: Catalog,
     monitor: Monitor,
@@ -380,9 +391,9 @@ impl World {
             Event::Tick => self.tick(node),
             Event::Due => self.wake(node),
             Event::LeaseAsk => self.lease_ask(node),
-            Event::LeaseGrant { until, applied } => {
+            Event::LeaseGrant { start, applied } => {
                 if let Some(up) = &mut self.nodes[node].up {
-                    up.grants.push((applied, until));
+                    up.grants.push((applied, start));
                 }
                 self.grants(node);
             }

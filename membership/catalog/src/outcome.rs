@@ -83,6 +83,8 @@ pub enum Change {
     Users,
     /// The impairments of the nodes were replaced.
     Impairments,
+    /// The extension of the leases has changed.
+    LeaseExtension,
 }
 
 /// A binding that was added or removed.

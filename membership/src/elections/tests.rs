@@ -45,6 +45,7 @@ impl World {
             has_crashed: self.has_crashed,
             vote: (self.term, self.leader.unwrap_or(ME)),
             last_contact: at(self.last_contact),
+            allowance: Duration::ZERO,
             log_is_behind: false,
         };
         self.timer.poll(&observed)
@@ -212,6 +213,7 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
                 has_crashed: false,
                 vote: voter.vote,
                 last_contact: began,
+                allowance: Duration::ZERO,
                 log_is_behind: std::mem::take(&mut voter.log_is_behind),
             };
             if voter.timer.poll(&observed) == Next::Campaign {

@@ -62,7 +62,10 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         former_peers: Vec::new(),
     };
     // The real transport compresses the messages of a large cluster too.
-    Gossip::start(&config, at, record, &Watermarks::default(), transport, ProtocolVersion::V1).await.unwrap()
+    let delays = Delays::new(config.timing.lease, watch::Sender::default().subscribe());
+    Gossip::start(&config, at, record, &Watermarks::default(), transport, ProtocolVersion::V1, delays.into())
+        .await
+        .unwrap()
 }
 
 struct Simulation {

@@ -1,5 +1,5 @@
 //! This node's lease (§6.7). The node requests it at time t0, and the leader responds with a read index that a majority
-//! confirmed after the request. The lease expires at t0 + L, and is valid only once this node has applied the catalog
+//! confirmed after the request. The lease runs from t0, and is valid only once this node has applied the catalog
 //! up to that index. This module also reports the node's applied index to the Raft leader.
 
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use warren_peer::catalog::{AppliedReport, LeaseRequest};
+use warren_replication::lease;
 use warren_replication::types::Moment;
 
 use crate::clock;
@@ -16,6 +17,8 @@ use crate::service::to_wire;
 
 /// The retry delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// A request times out after this many leases. A late response shows the delay, and an extension can make it useful.
+const LEASES_PER_TIMEOUT: u32 = 3;
 
 /// Renews the lease until it is released.
 pub(crate) async fn keep(core: Arc<Core>) {
@@ -43,9 +46,29 @@ pub(crate) async fn keep(core: Arc<Core>) {
 }
 
 async fn renew(core: Arc<Core>) -> Result<(), Denied> {
-    let lease = core.config.timing.lease;
-    let until = clock::now().plus_micros(clock::micros(lease));
-    timeout(lease, obtain(&core)).await.map_err(|_| Denied::Unavailable("no response".to_owned()))??;
+    let start = clock::now();
+    let began = Instant::now();
+    let response = core.delays.timeout(core.config.timing.lease * LEASES_PER_TIMEOUT, obtain(&core)).await;
+    response.map_err(|_| Denied::Unavailable("no response".to_owned()))??;
+    core.delays.renewed(began);
+    core.lease_start.send_modify(|latest| *latest = Some(start).max(*latest));
+    update_expiry(&core);
+    Ok(())
+}
+
+/// Applies each new extension to the current lease. In a slow cluster, the next renewal may be seconds away.
+pub(crate) async fn follow_extension(core: Arc<Core>) {
+    let mut extension = core.catalog.lease_extension();
+    while extension.changed().await.is_ok() {
+        update_expiry(&core);
+    }
+}
+
+fn update_expiry(core: &Core) {
+    // Read first, so that the extension is not older than the read index of this lease.
+    let Some(start) = *core.lease_start.borrow() else { return };
+    let extension = core.catalog.lease_extension().borrow().granted;
+    let until = start.plus_micros(lease::usable(clock::micros(core.config.timing.lease) + extension));
     core.lease.send_if_modified(|current| {
         // Checked while `lease` is locked, so that a released lease is never extended.
         let longer = until > *current && !*core.lease_released.borrow();
@@ -54,7 +77,6 @@ async fn renew(core: Arc<Core>) -> Result<(), Denied> {
         }
         longer
     });
-    Ok(())
 }
 
 /// Requests a lease from the leader, and waits until it is valid.
@@ -83,7 +105,7 @@ pub(crate) async fn report(core: Arc<Core>) {
         let index = *applied.borrow_and_update();
         metrics.borrow_and_update();
         // The next report or renewal supersedes a lost report.
-        if let Err(error) = timeout(core.config.timing.lease / 2, send_report(&core, index)).await.unwrap_or(Ok(())) {
+        if let Ok(Err(error)) = core.delays.timeout(core.config.timing.lease / 2, send_report(&core, index)).await {
             tracing::trace!(%error, "cannot report the applied index to the leader");
         }
         tokio::select! {

@@ -1,6 +1,8 @@
 //! Node leases (§6.7): with [`table`] the Raft leader tracks which nodes may hold one, and
 //! [`keeper`] renews this node's. With [`rounds`], the renewals of all nodes share one confirmation by a majority.
+//! [`extension`] lengthens all leases while the cluster is slow.
 
+pub(crate) mod extension;
 pub(crate) mod keeper;
 pub(crate) mod rounds;
 pub(crate) mod table;

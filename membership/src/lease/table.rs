@@ -5,19 +5,25 @@
 //! This is sufficient because a lease is granted with a read index that a majority confirmed after the request, and is
 //! valid only once its node has applied the catalog up to that index. A lease whose read index is at or above a change
 //! is therefore never used without that change. A lease from an earlier Raft leader was requested before the current
-//! leader was elected, so it expires at most `lease_elsewhere` after the election.
+//! leader was elected, so it began before the election.
+//!
+//! The table stores when leases began, because an extension also lengthens those that were granted before it.
 
 use std::collections::BTreeMap;
 
+use warren_replication::lease;
 use warren_replication::types::{Boot, Member, Moment, Process};
+
+use crate::clock;
+use crate::delays::MAX_ALLOWANCE;
 
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
-    /// The longest time from the arrival of a request to the expiry of its lease, by this node's clock (µs).
-    span: u64,
+    /// The configured duration of a lease, in microseconds.
+    lease: u64,
     term: u64,
-    /// Until this moment every registered node may hold a lease of an earlier term.
-    earlier_until: Moment,
+    /// Until this moment every registered node may have obtained a lease of an earlier term.
+    term_start: Moment,
     next_grant: u64,
     /// Keyed by disk: a later boot on the same disk proves that the earlier process has exited, but a boot on another
     /// disk does not.
@@ -37,7 +43,7 @@ struct Grant {
     number: u64,
     /// 0 until a majority has confirmed the read index.
     read_index: u64,
-    until: Moment,
+    start: Moment,
 }
 
 /// A lease that is being granted.
@@ -48,16 +54,16 @@ pub(crate) struct GrantId {
 }
 
 impl LeaseTable {
-    pub(crate) fn new(span_micros: u64) -> Self {
-        Self { span: span_micros, term: 0, earlier_until: Moment(0), next_grant: 1, holders: BTreeMap::new() }
+    pub(crate) fn new(lease_micros: u64) -> Self {
+        Self { lease: lease_micros, term: 0, term_start: Moment(0), next_grant: 1, holders: BTreeMap::new() }
     }
 
-    /// Records that this process leads in `term`. In a new term, `earlier_until` covers all leases of earlier terms,
+    /// Records that this process leads in `term`. In a new term, `term_start` covers all leases of earlier terms,
     /// including those that this process granted.
     pub(crate) fn begin_term(&mut self, term: u64, now: Moment) {
         if term > self.term {
             self.term = term;
-            self.earlier_until = now.plus_micros(self.span);
+            self.term_start = now;
             for holder in self.holders.values_mut() {
                 holder.grants.clear();
             }
@@ -69,12 +75,12 @@ impl LeaseTable {
     pub(crate) fn request(&mut self, process: Process, now: Moment) -> GrantId {
         let number = self.next_grant;
         self.next_grant += 1;
-        let until = now.plus_micros(self.span);
+        let longest = self.wait(clock::micros(MAX_ALLOWANCE));
         let holder = self.holder(process);
         if holder.boot == process.boot {
             holder.released = false;
-            holder.grants.retain(|grant| grant.until > now);
-            holder.grants.push(Grant { number, read_index: 0, until });
+            holder.grants.retain(|grant| now.micros_since(grant.start) < longest);
+            holder.grants.push(Grant { number, read_index: 0, start: now });
         }
         GrantId { process, number }
     }
@@ -114,9 +120,10 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a disk's process may hold a lease that this leader granted.
-    pub(crate) fn holds(&self, disk: Member, now: Moment) -> bool {
-        self.holders.get(&disk).is_some_and(|holder| holder.grants.iter().any(|grant| grant.until > now))
+    /// Whether a disk's process may hold a lease that this leader granted, if it is longer by `extension` microseconds.
+    pub(crate) fn holds(&self, disk: Member, now: Moment, extension: u64) -> bool {
+        let is_valid = |grant: &Grant| now.micros_since(grant.start) < self.wait(extension);
+        self.holders.get(&disk).is_some_and(|holder| holder.grants.iter().any(is_valid))
     }
 
     /// The latest expiry among the leases whose holders have not applied `index`; `None` if there is no such lease.
@@ -125,21 +132,28 @@ impl LeaseTable {
         &self,
         index: u64,
         now: Moment,
+        extension: u64,
         disks: impl Iterator<Item = (Member, Option<Boot>)>,
     ) -> Option<Moment> {
-        disks.filter_map(|(disk, boot)| self.lease_end(disk, boot, index)).filter(|end| *end > now).max()
+        let start = disks.filter_map(|(disk, boot)| self.lease_start(disk, boot, index)).max()?;
+        Some(start.plus_micros(self.wait(extension))).filter(|end| *end > now)
     }
 
-    /// The expiry of the last lease on a disk, if its process has not applied `index`. A registered boot voids the
+    /// The longest time from the arrival of a request to the expiry of its lease, by this node's clock.
+    fn wait(&self, extension: u64) -> u64 {
+        lease::wait(self.lease + extension)
+    }
+
+    /// The start of the last lease on a disk, if its process has not applied `index`. A registered boot voids the
     /// leases of earlier boots.
-    fn lease_end(&self, disk: Member, boot: Option<Boot>, index: u64) -> Option<Moment> {
+    fn lease_start(&self, disk: Member, boot: Option<Boot>, index: u64) -> Option<Moment> {
         let holder = self.holders.get(&disk).filter(|holder| boot.is_none_or(|boot| holder.boot == boot));
-        let Some(holder) = holder else { return Some(self.earlier_until) };
+        let Some(holder) = holder else { return Some(self.term_start) };
         if holder.released || holder.applied >= index {
             return None;
         }
-        let lacking = holder.grants.iter().filter(|grant| grant.read_index < index).map(|grant| grant.until);
-        lacking.chain([self.earlier_until]).max()
+        let lacking = holder.grants.iter().filter(|grant| grant.read_index < index).map(|grant| grant.start);
+        lacking.chain([self.term_start]).max()
     }
 
     /// The entry for a process's disk. A later boot resets it.
@@ -160,7 +174,8 @@ mod tests {
 
     use super::*;
 
-    const SPAN: u64 = 600;
+    const LEASE: u64 = 600;
+    const SPAN: u64 = lease::wait(LEASE);
 
     fn process(node: u64, boot: u64) -> Process {
         Process { node: NodeId(node), incarnation: Incarnation(node), boot: Boot(boot) }
@@ -168,12 +183,12 @@ mod tests {
 
     fn blocked(table: &LeaseTable, index: u64, now: Moment, all: &[(u64, u64)]) -> Option<Moment> {
         let disks = all.iter().map(|(node, boot)| (process(*node, *boot).member(), Some(Boot(*boot))));
-        table.blocked(index, now, disks)
+        table.blocked(index, now, 0, disks)
     }
 
     /// A leader that has led for a long time.
     fn table() -> LeaseTable {
-        let mut table = LeaseTable::new(SPAN);
+        let mut table = LeaseTable::new(LEASE);
         table.begin_term(1, Moment(0));
         table
     }
@@ -253,6 +268,19 @@ mod tests {
     }
 
     #[test]
+    fn an_extension_revives_a_lease_that_had_expired() {
+        let mut table = table();
+        let first = table.request(process(1, 1), Moment(10_000));
+        table.confirm(first, 7);
+        let now = Moment(12_000);
+        let second = table.request(process(1, 1), now);
+        table.confirm(second, 9);
+        let disks = || [(process(1, 1).member(), Some(Boot(1)))].into_iter();
+        assert_eq!(table.blocked(9, now, 0, disks()), None);
+        assert!(table.blocked(9, now, 5_000, disks()) > Some(Moment(15_600)));
+    }
+
+    #[test]
     fn a_released_lease_does_not_block() {
         let mut table = table();
         let now = Moment(10_000);
@@ -272,7 +300,7 @@ mod tests {
         let new = Member { incarnation: Incarnation(77), ..process(1, 1).member() };
         let disks = || [(new, Some(Boot(1))), (process(1, 5).member(), None)].into_iter();
         table.applied(Process { incarnation: new.incarnation, ..process(1, 1) }, 9);
-        assert_eq!(table.blocked(9, now, disks()), Some(now.plus_micros(SPAN)));
-        assert_eq!(table.blocked(9, now.plus_micros(SPAN), disks()), None);
+        assert_eq!(table.blocked(9, now, 0, disks()), Some(now.plus_micros(SPAN)));
+        assert_eq!(table.blocked(9, now.plus_micros(SPAN), 0, disks()), None);
     }
 }

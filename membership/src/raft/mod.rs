@@ -82,8 +82,6 @@ pub(crate) fn config(cluster: &str, timing: &Timing) -> Result<Arc<Config>, open
         enable_elect: false,
         // `heartbeats.rs` sends them.
         enable_heartbeat: false,
-        // For one chunk of a snapshot, including its fsync at the receiver.
-        install_snapshot_timeout: 10_000,
         snapshot_max_chunk_size: 1 << 20,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_entries),
         max_in_snapshot_log_to_keep: timing.snapshot_entries,

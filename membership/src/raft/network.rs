@@ -21,6 +21,10 @@ use crate::forks::Call;
 
 /// The retry delay for an unreachable node.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The timeout of an append or a vote.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for one chunk of a snapshot, including its fsync at the receiver.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates a [`Connection`] to each node.
 pub(crate) struct Network(pub(crate) Arc<Core>);
@@ -53,7 +57,10 @@ impl Connection {
             RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
         };
         let body = postcard::to_stdvec(request).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let response = self.core.call(self.target, call, body).await.map_err(|status| unreachable(&status))?;
+        let timeout = if matches!(call, Call::Snapshot) { SNAPSHOT_TIMEOUT } else { TIMEOUT };
+        let response = self.core.delays.timeout(timeout, self.core.call(self.target, call, body)).await;
+        let response = response.map_err(|elapsed| RPCError::Network(NetworkError::new(&elapsed)))?;
+        let response = response.map_err(|status| unreachable(&status))?;
         postcard::from_bytes(&response.body).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 }

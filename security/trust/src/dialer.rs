@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -13,14 +14,34 @@ use tower::{Service, service_fn};
 use crate::stream::buffered;
 use crate::{AuthFailure, Stream, Trust, authority};
 
+/// Timeouts for the responses of a peer's kernel, which do not depend on whether its process runs.
+#[derive(Clone, Copy, Debug)]
+pub struct TcpTimeouts {
+    /// The time for TCP's handshake.
+    pub connect: Duration,
+    /// How long sent data may stay unacknowledged before the connection fails.
+    pub unacknowledged: Duration,
+}
+
 /// Connects gRPC clients to the nodes in their addresses.
 pub fn dialer(
     trust: &Trust,
 ) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send> + Clone + Send + use<> {
+    dialer_with(trust, None)
+}
+
+/// Like [`dialer`], optionally with other timeouts than the kernel's defaults.
+pub fn dialer_with(
+    trust: &Trust,
+    timeouts: Option<TcpTimeouts>,
+) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send> + Clone + Send + use<> {
     let trust = trust.clone();
     service_fn(move |to: Uri| {
         let trust = trust.clone();
-        async move { dial(to.authority().ok_or(io::ErrorKind::InvalidInput)?.as_str(), &trust).await.map(TokioIo::new) }
+        async move {
+            let address = to.authority().ok_or(io::ErrorKind::InvalidInput)?;
+            dial_with(address.as_str(), &trust, timeouts).await.map(TokioIo::new)
+        }
     })
 }
 
@@ -29,13 +50,17 @@ pub fn dialer(
 /// # Errors
 /// It cannot be reached, or does not have the same secret.
 pub async fn dial(to: &str, trust: &Trust) -> io::Result<Stream> {
-    let stream = connect(to).await?;
+    dial_with(to, trust, None).await
+}
+
+async fn dial_with(to: &str, trust: &Trust, timeouts: Option<TcpTimeouts>) -> io::Result<Stream> {
+    let stream = connect(to, timeouts).await?;
     let Some(keys) = trust.keys() else { return Ok(Stream::Plain(stream)) };
     let at = stream.peer_addr()?;
     match TlsConnector::from(Arc::clone(&keys.client)).connect(authority::name(), buffered(stream)).await {
         Ok(stream) => Ok(Stream::sealed(TlsStream::Client(stream), trust, &keys)),
         // It may be a node that has no secret yet.
-        Err(_) if trust.admits_all => connect(to).await.map(Stream::Plain),
+        Err(_) if trust.admits_all => connect(to, timeouts).await.map(Stream::Plain),
         Err(error) => {
             let Some(why) = AuthFailure::of_handshake(&error) else { return Err(error) };
             trust.failures.log(at, why);
@@ -60,8 +85,16 @@ pub fn seal_blocking(mut socket: std::net::TcpStream, trust: &Trust) -> io::Resu
     Ok(StreamOwned::new(tls, socket))
 }
 
-async fn connect(to: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(to).await?;
+async fn connect(to: &str, timeouts: Option<TcpTimeouts>) -> io::Result<TcpStream> {
+    let stream = match timeouts {
+        None => TcpStream::connect(to).await?,
+        Some(timeouts) => {
+            let stream = tokio::time::timeout(timeouts.connect, TcpStream::connect(to)).await??;
+            let millis = u32::try_from(timeouts.unacknowledged.as_millis()).unwrap_or(u32::MAX);
+            rustix::net::sockopt::set_tcp_user_timeout(&stream, millis)?;
+            stream
+        }
+    };
     stream.set_nodelay(true)?;
     Ok(stream)
 }

@@ -8,7 +8,7 @@ use warren_history::{Rng, Sparse};
 use warren_queue::{Kind, Rules};
 use warren_replication::types::{NodeId, QueueId};
 
-use crate::history::{History, Role, Setting};
+use crate::history::{Fault, History, Role, Setting};
 use crate::sites::SITES;
 use crate::{rules, streams};
 
@@ -61,6 +61,10 @@ pub(crate) fn generate(seed: u64, family: Family) -> History {
         faults: Vec::new(),
     };
     history.faults = faults::timeline(&history, family, rng);
+    for _ in 0..rng.one_of([0, 0, 1, 3]) {
+        let delays = Fault::Delays { extension: rng.one_of([300, 1_000, 2_500]), ms: rng.between(80, 800) };
+        history.faults.push((rng.below(history.duration), delays));
+    }
     history
 }
 

@@ -78,6 +78,8 @@ impl World {
             syncing: false,
             applied: self.catalog.log.len(),
             lease: 0,
+            lease_start: None,
+            lease_extension: self.catalog.state.lease_extension().granted,
             grants: Vec::new(),
             leaving: None,
             leading: BTreeMap::new(),

@@ -33,6 +33,7 @@ impl World {
                 }
             }
             Fault::SlowCatalog { node, ms } => self.nodes[index(node)].slow_catalog_until = now + ms * MS,
+            Fault::Delays { extension, ms } => self.delays = (extension * MS, now + ms * MS),
             Fault::SlowDisk { node, ms } => self.nodes[index(node)].slow_disk_until = now + ms * MS,
             Fault::Limp { node, limp, ms } => self.begin_to_limp(index(node), limp, ms * MS),
             Fault::DiskLow(node, is_low) => self.mail(index(node), Input::DiskLow(is_low)),

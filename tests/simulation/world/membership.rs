@@ -13,7 +13,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Epoch, Moment, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input};
 
-use super::{Event, MS, World};
+use super::{Event, LEASE, MS, World};
 use crate::catalog::command;
 use crate::violation::Kind;
 
@@ -64,6 +64,10 @@ impl World {
         let Some(up) = &mut self.nodes[node].up else { return };
         let news = self.catalog.log.get(up.applied..until).unwrap_or_default().to_vec();
         up.applied = until.max(up.applied);
+        let extension = self.catalog.state.lease_extension().granted;
+        if std::mem::replace(&mut up.lease_extension, extension) != extension {
+            self.mail(node, Input::Allowance(extension));
+        }
         for input in news {
             self.mail(node, input);
         }
@@ -72,11 +76,11 @@ impl World {
 
     pub(super) fn lease_ask(&mut self, node: usize) {
         if self.has_majority(node) {
-            let until = self.nodes[node].moment(self.now) + 600 * MS;
+            let start = self.nodes[node].moment(self.now);
             let applied = self.catalog.log.len();
             let delay =
                 if self.rng.percent(5) { self.rng.between(MS, 500 * MS) } else { self.rng.between(500, 10 * MS) };
-            self.at(delay, node, Event::LeaseGrant { until, applied });
+            self.at(delay, node, Event::LeaseGrant { start, applied });
         }
         let delay = self.rng.between(100, 200) * MS;
         self.at(delay, node, Event::LeaseAsk);
@@ -86,13 +90,15 @@ impl World {
         let ignore = mutation::on(Mutation::IgnoreLease);
         let Some(up) = &mut self.nodes[node].up else { return };
         let applied = up.applied;
-        let mut granted = 0;
-        up.grants.retain(|(index, until)| {
+        up.grants.retain(|(index, start)| {
             if *index <= applied {
-                granted = granted.max(*until);
+                up.lease_start = up.lease_start.max(Some(*start));
             }
             *index > applied
         });
+        let committed = self.catalog.state.lease_extension().granted;
+        let extension = if mutation::on(Mutation::ExtendUnapplied) { committed } else { up.lease_extension };
+        let granted = up.lease_start.map_or(0, |start| start + LEASE + extension);
         if granted > up.lease {
             up.lease = granted;
             let until = if ignore { u64::MAX } else { granted };
@@ -120,6 +126,7 @@ impl World {
             self.mail(node, Input::Live(live));
         }
         self.mail(node, Input::Tick);
+        self.grants(node);
         if self.rng.percent(20) {
             self.apply(node);
         }
@@ -163,6 +170,11 @@ impl World {
         let now = self.now;
         let Some(node) = self.controller() else { return };
         self.look_after_sites();
+        let (wanted, until) = self.delays;
+        let wanted = if now < until { wanted } else { 0 };
+        if let Some(command) = self.regulator.next(&self.catalog.state, wanted, Moment(now)) {
+            self.commit(&command);
+        }
         let Some(mut live) = self.nodes[node].up.as_ref().map(|up| up.live.clone()) else { return };
         live.retain(|process| self.assessment.impaired.get(process) != Some(&Impairment::Down));
         for command in self.catalog.decide(&live, &self.assessment, now) {

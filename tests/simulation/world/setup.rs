@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
+use warren_catalog::lease_extension::Regulator;
 use warren_history::Rng;
 use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::QueueId;
+use warren_replication::types::{Moment, QueueId};
 use warren_shard::Settings;
 
-use super::{Counts, Event, MS, Node, World};
+use super::{Counts, Event, LEASE, MS, Node, World};
 use crate::catalog::Catalog;
 use crate::disk::Disk;
 use crate::history::{History, Setting};
@@ -50,9 +51,6 @@ fn settings(history: &History) -> Settings {
     if mutation::on(Mutation::NoLeaseWait) {
         settings.lease = 0;
     }
-    if mutation::on(Mutation::NoGrace) {
-        settings.reattach_grace = 0;
-    }
     settings
 }
 
@@ -76,7 +74,7 @@ impl World {
                 up: None,
                 disk: Disk::default(),
                 stored: 0,
-                // The clocks' rates differ by at most ρ = 1 %, and their offsets by much.
+                // The clocks' rates differ by at most 1 %, because holders use their whole leases here.
                 clock: (rng.between(1, 1_000_000_000), rng.between(996, 1_004)),
                 skew: rng.between(0, 200),
                 frozen_until: 0,
@@ -99,6 +97,8 @@ impl World {
             net: Net::new(count),
             bucket: Default::default(),
             catalog: Catalog::new(history.snapshot_interval),
+            regulator: Regulator::new(LEASE, 100 * MS, Moment(0)),
+            delays: (0, 0),
             monitor: Default::default(),
             assessment: Default::default(),
             clients: Vec::new(),

@@ -125,6 +125,11 @@ pub trait Broker: QueueAccess {
         None
     }
 
+    /// The time to add to timeouts while this node or its cluster is slow (§6.14).
+    fn allowance(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Completes when this node holds a lease.
     fn next_lease(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(std::future::ready(()))

@@ -107,10 +107,9 @@ impl Settings {
         }
     }
 
-    /// How long a successor waits for its predecessor's lease to end: L·(1+ρ)/(1−ρ), where ρ = 1 %
-    /// is the clocks' greatest drift (§6.7).
+    /// How long a successor waits for its predecessor's lease to end, unless leases are extended (§6.7).
     #[must_use]
     pub fn lease_wait(&self) -> u64 {
-        self.lease + self.lease.div_ceil(99) * 2
+        warren_replication::lease::wait(self.lease)
     }
 }

@@ -412,6 +412,8 @@ impl Shard {
                 }
             }
             Input::Lease(until) => self.cluster.lease = until,
+            Input::LeaseExtension(extension) => self.cluster.lease_extension = extension.awaited,
+            Input::Allowance(allowance) => self.cluster.allowance = allowance,
             Input::DiskLow(is_low) => {
                 self.cluster.is_disk_low = is_low;
                 self.for_each_queue(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);

@@ -110,7 +110,7 @@ impl MqttState {
             let has_lease = node.broker.expired_lease().is_none();
             if has_lease {
                 leased_at = Instant::now();
-            } else if leased_at.elapsed() > GRACE {
+            } else if leased_at.elapsed() > GRACE + node.broker.allowance() {
                 let closed: usize = self.followers().iter().map(|it| it.evict_all(Eviction::LeaseLost)).sum();
                 if closed > 0 {
                     warn!(connections = closed, "closing MQTT connections: this node is cut off from the cluster");

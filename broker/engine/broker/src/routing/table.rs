@@ -280,6 +280,7 @@ impl Table {
             | Change::NodeForgotten(_)
             | Change::Drained(_)
             | Change::Primaries
+            | Change::LeaseExtension
             | Change::Impairments => false,
         }
     }
@@ -353,6 +354,7 @@ impl Table {
             | Change::NodeForgotten(_)
             | Change::Drained(_)
             | Change::Impairments
+            | Change::LeaseExtension
             | Change::Primaries
             | Change::Users => {}
         }

@@ -98,7 +98,7 @@ impl Retirement {
             }
             // A node that was removed from the cluster cannot come back for its messages.
             let may_return = absence.holds && cluster.boots.contains_key(&process.node);
-            let wait = cluster.settings.lease_wait().max(if may_return { timeout } else { 0 });
+            let wait = cluster.lease_wait().max(if may_return { timeout } else { 0 });
             let waits = !cluster.is_over(*process)
                 && cluster.now.micros_since(absence.since) < wait
                 && !mutation::on(Mutation::GiveBackAtOnce);

@@ -39,7 +39,7 @@ pub(crate) struct Fence {
 
 impl Fence {
     pub(crate) fn new(assignment: &Assignment, cluster: &Cluster, inherited: Index, next_offset: u64) -> Self {
-        let Cluster { me, now, ref settings, .. } = *cluster;
+        let Cluster { me, now, .. } = *cluster;
         let was_seen = |p: Process| {
             cluster.live.contains(&p) || cluster.left.get(&p).is_some_and(|at| now.micros_since(*at) < OUTAGE)
         };
@@ -49,8 +49,8 @@ impl Fence {
         let predecessor = assignment.predecessor.filter(|p| !ended(p) && !assignment.predecessor_released);
         Self {
             predecessor,
-            wait_until: now.plus_micros(settings.lease_wait()),
-            grace_until: now.plus_micros(settings.reattach_grace),
+            wait_until: now.plus_micros(cluster.lease_wait()),
+            grace_until: now.plus_micros(cluster.reattach_grace()),
             first_epoch: assignment.predecessor.is_none(),
             is_continuous: assignment.predecessor.is_some_and(was_seen),
             inherited,

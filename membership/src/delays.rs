@@ -1,0 +1,159 @@
+//! The *allowance*: the time that this node adds to its timeouts while it or its cluster is slow (§6.14).
+//!
+//! A node that is paused, or whose lease takes long to renew, cannot tell whether its peers are dead or equally slow. It
+//! assumes the latter until a renewal is prompt again. The catalog's leader records its own allowance as the extension
+//! of all leases, which is also the lowest allowance of every node.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+use warren_replication::lease::LeaseExtension;
+
+use crate::config::TICK;
+
+/// The highest allowance, which bounds the time that a failover can lose.
+pub(crate) const MAX_ALLOWANCE: Duration = Duration::from_secs(20);
+/// The allowance per delay. A renewal takes four hops, each of which may be delayed, and a lease must outlast two.
+const FACTOR: u32 = 8;
+/// How long a delay counts if no prompt renewal follows it.
+const MEMORY: Duration = Duration::from_secs(10);
+
+/// The delays that this node has observed.
+pub(crate) struct Delays {
+    /// A lease without an extension survives delays up to this.
+    harmless: Duration,
+    extension: watch::Receiver<LeaseExtension>,
+    observed: Mutex<Observed>,
+}
+
+#[derive(Default)]
+struct Observed {
+    last_tick: Option<Instant>,
+    /// The end and the length of each delay, oldest first.
+    delays: VecDeque<(Instant, Duration)>,
+    /// When the latest prompt renewal began.
+    prompt_at: Option<Instant>,
+}
+
+impl Observed {
+    /// How long the next tick is overdue.
+    fn pause(&self) -> Duration {
+        self.last_tick.map_or(Duration::ZERO, |at| at.elapsed().saturating_sub(TICK))
+    }
+}
+
+impl Delays {
+    pub(crate) fn new(lease: Duration, extension: watch::Receiver<LeaseExtension>) -> Self {
+        Self { harmless: lease / 4, extension, observed: Mutex::default() }
+    }
+
+    /// To be called every [`TICK`]. A late call shows that this process was paused.
+    pub(crate) fn tick(&self) {
+        let mut observed = self.observed.lock();
+        observed.delays.retain(|(end, _)| end.elapsed() < MEMORY);
+        let pause = observed.pause();
+        if pause > self.harmless {
+            observed.delays.push_back((Instant::now(), pause));
+        }
+        observed.last_tick = Some(Instant::now());
+    }
+
+    /// Records the end of a successful renewal of the lease.
+    pub(crate) fn renewed(&self, began: Instant) {
+        let mut observed = self.observed.lock();
+        let duration = began.elapsed();
+        if duration <= self.harmless {
+            observed.delays.retain(|(end, _)| *end > began);
+            observed.prompt_at = Some(began);
+        } else if observed.prompt_at < Some(began) {
+            observed.delays.push_back((Instant::now(), duration));
+        }
+    }
+
+    /// The allowance for this node's own observations. It includes a pause that has only just ended, because the timers
+    /// that expired during the pause may run before the tick.
+    pub(crate) fn own_allowance(&self) -> Duration {
+        let observed = self.observed.lock();
+        let longest = observed.delays.iter().map(|(_, length)| *length).fold(observed.pause(), Duration::max);
+        (longest.saturating_sub(self.harmless) * FACTOR).min(MAX_ALLOWANCE)
+    }
+
+    /// The time to add to a timeout; zero in a healthy cluster.
+    pub(crate) fn allowance(&self) -> Duration {
+        let granted = Duration::from_micros(self.extension.borrow().granted);
+        self.own_allowance().max(granted)
+    }
+
+    /// Like Tokio's `timeout`, but longer by the allowance.
+    pub(crate) async fn timeout<T>(&self, base: Duration, future: impl Future<Output = T>) -> Result<T, Elapsed> {
+        self.timeout_at(Instant::now() + base, future).await
+    }
+
+    /// Like Tokio's `timeout_at`, but later by the allowance, which may change during the wait.
+    pub(crate) async fn timeout_at<T>(&self, base: Instant, future: impl Future<Output = T>) -> Result<T, Elapsed> {
+        let mut future = pin!(future);
+        let mut check_at = base;
+        loop {
+            let result = timeout_at(check_at, &mut future).await;
+            if result.is_ok() || self.has_passed(base) {
+                return result;
+            }
+            check_at = Instant::now() + TICK;
+        }
+    }
+
+    /// Whether a deadline and the allowance after it have passed.
+    pub(crate) fn has_passed(&self, deadline: Instant) -> bool {
+        Instant::now() >= deadline + self.allowance()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn delays() -> (Delays, watch::Sender<LeaseExtension>) {
+        let (sender, extension) = watch::channel(LeaseExtension::default());
+        (Delays::new(Duration::from_millis(600), extension), sender)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_counts_before_the_next_tick_and_until_a_prompt_renewal() {
+        let (delays, _) = delays();
+        delays.tick();
+        let before = Instant::now();
+        advance(TICK).await;
+        assert_eq!(delays.allowance(), Duration::ZERO);
+        advance(Duration::from_millis(1_150)).await;
+        assert_eq!(delays.allowance(), 8 * SECOND);
+        delays.tick();
+        assert_eq!(delays.allowance(), 8 * SECOND);
+        delays.renewed(Instant::now());
+        delays.renewed(before);
+        assert_eq!(delays.allowance(), Duration::ZERO, "an overtaken renewal is outdated");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_running_timeout_follows_the_extension() {
+        let (delays, extension) = delays();
+        let began = Instant::now();
+        let changes = async {
+            sleep(SECOND / 2).await;
+            extension.send_modify(|it| it.granted = 10_000_000);
+            sleep(3 * SECOND).await;
+            extension.send_modify(|it| it.granted = 0);
+            std::future::pending::<()>().await;
+        };
+        assert!(delays.timeout(SECOND, changes).await.is_err());
+        assert_eq!(began.elapsed(), Duration::from_millis(3_600));
+    }
+}
