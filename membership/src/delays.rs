@@ -18,15 +18,17 @@ use crate::config::TICK;
 
 /// The highest allowance, which bounds the time that a failover can lose.
 pub(crate) const MAX_ALLOWANCE: Duration = Duration::from_secs(20);
-/// The allowance per delay. A renewal takes four hops, each of which may be delayed, and a lease must outlast two.
-const FACTOR: u32 = 8;
+/// A lease must outlast this many delayed hops: the four of a follower's renewal, the wait for the next, and a margin.
+const HOPS: u32 = 6;
+/// The hops of a renewal on the catalog's leader.
+const HOPS_PER_RENEWAL: u32 = 2;
 /// How long a delay counts if no prompt renewal follows it.
 const MEMORY: Duration = Duration::from_secs(10);
 
 /// The delays that this node has observed.
 pub(crate) struct Delays {
     /// A lease without an extension survives delays up to this.
-    harmless: Duration,
+    pub(crate) harmless: Duration,
     extension: watch::Receiver<LeaseExtension>,
     observed: Mutex<Observed>,
 }
@@ -34,7 +36,7 @@ pub(crate) struct Delays {
 #[derive(Default)]
 struct Observed {
     last_tick: Option<Instant>,
-    /// The end and the length of each delay, oldest first.
+    /// The end of each delay and its harmful part per hop, oldest first.
     delays: VecDeque<(Instant, Duration)>,
     /// When the latest prompt renewal began.
     prompt_at: Option<Instant>,
@@ -52,13 +54,13 @@ impl Delays {
         Self { harmless: lease / 4, extension, observed: Mutex::default() }
     }
 
-    /// To be called every [`TICK`]. A late call shows that this process was paused.
+    /// To be called at least every [`TICK`]. A late call shows that this process was paused.
     pub(crate) fn tick(&self) {
         let mut observed = self.observed.lock();
         observed.delays.retain(|(end, _)| end.elapsed() < MEMORY);
         let pause = observed.pause();
         if pause > self.harmless {
-            observed.delays.push_back((Instant::now(), pause));
+            observed.delays.push_back((Instant::now(), pause - self.harmless));
         }
         observed.last_tick = Some(Instant::now());
     }
@@ -71,7 +73,7 @@ impl Delays {
             observed.delays.retain(|(end, _)| *end > began);
             observed.prompt_at = Some(began);
         } else if observed.prompt_at < Some(began) {
-            observed.delays.push_back((Instant::now(), duration));
+            observed.delays.push_back((Instant::now(), (duration - self.harmless) / HOPS_PER_RENEWAL));
         }
     }
 
@@ -79,8 +81,9 @@ impl Delays {
     /// that expired during the pause may run before the tick.
     pub(crate) fn own_allowance(&self) -> Duration {
         let observed = self.observed.lock();
-        let longest = observed.delays.iter().map(|(_, length)| *length).fold(observed.pause(), Duration::max);
-        (longest.saturating_sub(self.harmless) * FACTOR).min(MAX_ALLOWANCE)
+        let pause = observed.pause().saturating_sub(self.harmless);
+        let longest = observed.delays.iter().map(|(_, length)| *length).fold(pause, Duration::max);
+        (longest * HOPS).min(MAX_ALLOWANCE)
     }
 
     /// The time to add to a timeout; zero in a healthy cluster.
@@ -134,9 +137,9 @@ mod tests {
         advance(TICK).await;
         assert_eq!(delays.allowance(), Duration::ZERO);
         advance(Duration::from_millis(1_150)).await;
-        assert_eq!(delays.allowance(), 8 * SECOND);
+        assert_eq!(delays.allowance(), 6 * SECOND);
         delays.tick();
-        assert_eq!(delays.allowance(), 8 * SECOND);
+        assert_eq!(delays.allowance(), 6 * SECOND);
         delays.renewed(Instant::now());
         delays.renewed(before);
         assert_eq!(delays.allowance(), Duration::ZERO, "an overtaken renewal is outdated");

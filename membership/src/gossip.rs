@@ -53,6 +53,9 @@ const WEIGHTS: &str = "weights";
 /// restarts do not fill them.
 const DEAD_NODE_RETENTION: Duration = Duration::from_secs(4 * 60);
 
+/// A single process that pauses for longer counts as dead each time.
+const MAX_TOLERATED_PAUSE: Duration = Duration::from_secs(5);
+
 /// The maximum number of alarms in gossip, and the maximum length of each in characters.
 const MAX_ALARMS: usize = 8;
 const MAX_ALARM_CHARS: usize = 500;
@@ -131,6 +134,12 @@ pub(crate) struct Announcement {
 }
 
 impl Announcement {
+    /// The silence that counts as another pause of a process that is short of CPU time, and not as its death.
+    fn tolerated_pause(&self) -> Duration {
+        let recurring = Duration::from_micros(self.report.scheduling.recurring);
+        if recurring < TICK { Duration::ZERO } else { (recurring * 3).min(MAX_TOLERATED_PAUSE) }
+    }
+
     /// See [`Record::starts`].
     fn starts(&self) -> Vec<Start> {
         let Record { boot, found, starts, .. } = &self.record;
@@ -430,7 +439,7 @@ fn detector(timing: &Timing) -> FailureDetectorConfig {
 }
 
 /// Keeps the roster in sync with chitchat's live nodes. Chitchat's detector does not learn from long pauses, so a process
-/// that it has lost stays for the [allowance](crate::delays).
+/// that it has lost stays for the [allowance](crate::delays), or for its own usual pauses.
 async fn track_roster(
     mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>,
     sender: watch::Sender<Arc<Roster>>,
@@ -459,7 +468,9 @@ async fn track_roster(
         }
         lost_at.retain(|id, _| before.contains_key(id));
         for (id, known) in before {
-            if delays.has_passed(*lost_at.entry(id.clone()).or_insert_with(Instant::now)) {
+            let since = *lost_at.entry(id.clone()).or_insert_with(Instant::now);
+            let usual_pause = known.1.as_ref().map_or(Duration::ZERO, Announcement::tolerated_pause);
+            if since.elapsed() >= delays.allowance().max(usual_pause) {
                 has_changed = true;
             } else {
                 parsed.insert(id, known);

@@ -6,6 +6,7 @@
 //! catalog decides whether they are safe.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -230,18 +231,18 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
 
 async fn is_port_closed(core: &Core, node: NodeId) -> bool {
     let Some(address) = core.peers.address(node) else { return true };
-    let round_trip = match core.own_report().paths.get(&node) {
-        Some(Path::RoundTrip(micros)) => Duration::from_micros(*micros),
-        None | Some(Path::Refused) => Duration::ZERO,
-        // The process still gossips although this path has been faulty for a while, so a timeout is no evidence.
-        Some(_) if !core.health.latest().assessment.findings.is_empty() => return false,
-        Some(_) => Duration::ZERO,
+    let (round_trip, is_path_faulty) = match core.own_report().paths.get(&node) {
+        Some(Path::RoundTrip(micros)) => (Duration::from_micros(*micros), false),
+        None | Some(Path::Refused) => (Duration::ZERO, false),
+        Some(_) => (Duration::ZERO, !core.health.latest().assessment.findings.is_empty()),
     };
     for pause in PROBE_DELAYS {
         tokio::time::sleep(pause).await;
         match core.delays.timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(_)) | Err(_) => return true,
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
+            // If the process still gossips although this path has been faulty for a while, a timeout is no evidence.
+            Ok(Err(_)) | Err(_) => return !is_path_faulty,
         }
     }
     false

@@ -167,7 +167,9 @@ pub(crate) async fn propose_with_retries(
 
 async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result<BatchResponse, Denied> {
     let Some(leader) = core.leader() else { return Err(Denied::Unavailable("no leader is known".to_owned())) };
-    let until = deadline.min(Instant::now() + REQUEST_TIMEOUT);
+    // The leader may have to wait for a silent node's lease, which is still extended after the allowance has ended.
+    let extension = Duration::from_micros(core.catalog.lease_extension().borrow().awaited);
+    let until = deadline.min(Instant::now() + REQUEST_TIMEOUT) + extension;
     let answered = async {
         if leader == core.node() {
             let written = core.write(commands.to_vec()).await?;

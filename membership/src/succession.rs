@@ -26,7 +26,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Core {
-    fn request_to(&self, node: NodeId) -> Payload {
+    pub(crate) fn request_to(&self, node: NodeId) -> Payload {
         Payload { header: Some(self.peers.header(node)), ..Payload::default() }
     }
 

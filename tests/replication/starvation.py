@@ -6,12 +6,51 @@ import signal
 import time
 import unittest
 
+from tests.replication.remedies import PAIR
 from tests.support.cluster import TIMEOUT, Cluster, eventually, freeze, in_sync
 from tests.support.traffic import Traffic
 
 
 def lease_extension(node):
     return float(re.search(r"^warren_lease_extension_seconds (\S+)", node.text("/metrics"), re.MULTILINE)[1])
+
+
+def pause(nodes, seconds):
+    pids = [node.live_pid() for node in nodes]
+    try:
+        for pid in pids:
+            freeze(pid)
+        time.sleep(seconds)
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+class Pauses(unittest.TestCase):
+    """These tests need a machine on which the nodes respond promptly between their pauses."""
+
+    def test_one_pause_of_all_nodes_does_not_slow_the_next_failover(self):
+        with Cluster() as cluster:
+            pause(cluster.nodes, 3)
+            end = time.monotonic() + 2
+            while time.monotonic() < end:
+                self.assertLess(lease_extension(cluster.nodes[0]), 5)
+                time.sleep(0.1)
+
+    def test_a_starved_backup_stays_in_sync_and_takes_over(self):
+        with Cluster() as cluster:
+            primary, backup, observer = cluster.nodes
+            primary.apply(PAIR % "bypass")
+            primary.declare("orders")
+            eventually("in sync", in_sync(observer, "orders", 2))
+            for _ in range(4):
+                pause([backup], 1.6)
+                time.sleep(0.5)
+            eventually("in sync again", in_sync(observer, "orders", 2))
+            pause([backup], 1.6)
+            self.assertEqual(len(observer.queue("orders")["in_sync"]), 2)
+            primary.kill()
+            eventually("failed over", lambda: observer.running_queue("orders")["leader"] == backup.name)
 
 
 class Starvation(unittest.TestCase):

@@ -117,7 +117,7 @@ TEST = [
         python("resources/spilling.py")], TWO_THREADS),
     Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python drills", [
         Unittest("queues.test_groups queues.test_selectors"),
-        Unittest("replication.outdated_node replication.starvation"),
+        Unittest("replication.outdated_node replication.starvation.Starvation"),
         Unittest("replication.stale_evidence replication.stop_hook"),
         Unittest("replication.partial_failures replication.remedies.Returns"),
         Unittest("replication.diagnoses.Checks"),
@@ -223,7 +223,7 @@ SOAK = [
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
     Suite("partial-failures", "Each partial failure on each role, with three nodes, five nodes and a pair (TOPOLOGIES=…)", "python drills",
           [Unittest("replication.remedies.SlowDisks"),
-           Unittest("replication.diagnoses.Starvation"),
+           Unittest("replication.diagnoses.Starvation replication.starvation.Pauses"),
            ("for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
            f'{CHAOS} --partial-failures --topology "$topology" --workloads idle; done')], in_slice={"TOPOLOGIES": "three-nodes"}),
     Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -225,6 +226,10 @@ impl PeerEvents {
 }
 
 impl LinkEvents for PeerEvents {
+    fn allowance(&self) -> Duration {
+        self.membership.allowance()
+    }
+
     fn name(&self, node: NodeId) -> String {
         self.membership.state().name_of(node)
     }

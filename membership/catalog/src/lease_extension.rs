@@ -7,7 +7,7 @@ use warren_replication::types::Moment;
 use crate::{Capability, Change, Command, Outcome, State};
 
 /// An extension outlasts its cause by at most this many times [`Regulator::min_hold`].
-const MAX_HOLD_FACTOR: u64 = 15;
+const MAX_HOLD_FACTOR: u64 = 5;
 
 impl State {
     /// The time that is added to every lease.
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn a_long_slow_period_keeps_the_extension_through_calm_moments() {
         let wanted = |second| if second < 10 || (second <= 60 && second % 8 == 4) { 5 } else { 0 };
-        assert_eq!(changes(state_of(VERSION), wanted), [(0, 5, 5), (90, 0, 5), (96, 0, 0)]);
+        assert_eq!(changes(state_of(VERSION), wanted), [(0, 5, 5), (70, 0, 5), (76, 0, 0)]);
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Runs the [`Regulator`] of the leases' extension while this node leads the catalog (§6.7).
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 use warren_catalog::Command;
 use warren_catalog::lease_extension::Regulator;
+use warren_replication::types::NodeId;
 
 use crate::clock;
 use crate::config::TICK;
@@ -16,38 +18,51 @@ const MIN_HOLD: Duration = Duration::from_secs(2);
 
 /// Observes this node's pauses and regulates the extension, until membership stops.
 pub(crate) async fn run(core: Arc<Core>) {
+    let observe = async {
+        loop {
+            clock::tick(TICK).await;
+            core.delays.tick();
+        }
+    };
+    tokio::join!(observe, regulate(&core));
+}
+
+async fn regulate(core: &Core) {
+    let lease = clock::micros(core.config.timing.lease);
     let mut regulator = None;
     loop {
-        tick(&core).await;
-        let Some(command) = decide(&core, &mut regulator) else { continue };
-        // A failed command is decided again.
-        let mut commit = pin!(core.commit(vec![command]));
-        loop {
-            tokio::select! {
-                _ = &mut commit => break,
-                () = tick(&core) => {}
-            }
+        clock::tick(TICK).await;
+        if core.leading().is_none() || !core.catalog.is_current() || core.is_stopping() {
+            regulator = None;
+            continue;
         }
+        let regulator = regulator.get_or_insert_with(|| Regulator::new(lease, clock::micros(MIN_HOLD), clock::now()));
+        let wanted = clock::micros(wanted(core).await);
+        let Some(command) = regulator.next(&core.catalog.state(), wanted, clock::now()) else { continue };
+        if let Command::ExtendLeases { by } = command {
+            tracing::info!(extension_ms = by / 1_000, "adapting leases and timeouts to the observed delays");
+        }
+        // A failed command is decided again.
+        let _ = core.commit(vec![command]).await;
     }
 }
 
-async fn tick(core: &Core) {
-    clock::tick(TICK).await;
-    core.delays.tick();
-}
-
-fn decide(core: &Core, regulator: &mut Option<Regulator>) -> Option<Command> {
-    if core.leading().is_none() || !core.catalog.is_current() || core.is_stopping() {
-        *regulator = None;
-        return None;
+/// The extension that the delays call for. An extension slows the next failover, so a delay that is over needs none: all
+/// live nodes then respond promptly, and a prompt renewal ends the allowance.
+async fn wanted(core: &Core) -> Duration {
+    let before = core.delays.own_allowance();
+    if before.is_zero() {
+        return before;
     }
-    let state = core.catalog.state();
-    let now = clock::now();
-    let lease = clock::micros(core.config.timing.lease);
-    let regulator = regulator.get_or_insert_with(|| Regulator::new(lease, clock::micros(MIN_HOLD), now));
-    let command = regulator.next(&state, clock::micros(core.delays.own_allowance()), now)?;
-    if let Command::ExtendLeases { by } = command {
-        tracing::info!(extension_ms = by / 1_000, "adapting leases and timeouts to the observed delays");
-    }
-    Some(command)
+    let echo = |node: NodeId| {
+        let mut client = core.peers.client(node).ok()?;
+        let request = core.request_to(node);
+        Some(async move { drop(client.echo(request).await) })
+    };
+    let others = core.liveness.live_list().into_iter().map(|process| process.node).filter(|node| *node != core.node());
+    let mut echoes: JoinSet<()> = others.filter_map(echo).collect();
+    sleep(core.delays.harmless).await;
+    // A failed request shows a fault, which no extension would help with.
+    while echoes.try_join_next().is_some() {}
+    if echoes.is_empty() { before.min(core.delays.own_allowance()) } else { before }
 }

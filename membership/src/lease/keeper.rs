@@ -46,6 +46,8 @@ pub(crate) async fn keep(core: Arc<Core>) {
 }
 
 async fn renew(core: Arc<Core>) -> Result<(), Denied> {
+    // A pause that has just ended must count as earlier than this renewal.
+    core.delays.tick();
     let start = clock::now();
     let began = Instant::now();
     let response = core.delays.timeout(core.config.timing.lease * LEASES_PER_TIMEOUT, obtain(&core)).await;

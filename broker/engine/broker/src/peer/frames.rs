@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -47,9 +48,14 @@ struct Watchdog {
 impl Watchdog {
     /// Returns when the peer has been silent for the keep-alive timeout. It counts checks instead of elapsed time, so
     /// that a process that was suspended does not blame its peer. It reports when a shorter silence begins and ends.
-    async fn expired(&self, config: &LinkConfig, report_stall: impl Fn(bool)) -> io::Error {
+    async fn expired(
+        &self,
+        config: &LinkConfig,
+        allowance: impl Fn() -> Duration,
+        report_stall: impl Fn(bool),
+    ) -> io::Error {
         let (mut checks, mut checked, mut silent) = (ticks(config.keep_alive), Instant::now(), 0);
-        while config.keep_alive * silent < config.keep_alive_timeout {
+        while config.keep_alive * silent < config.keep_alive_timeout + allowance() {
             checks.tick().await;
             // The first tick is immediate, and a late one may be followed closely by the next.
             if checked.elapsed() < config.keep_alive / 2 {
@@ -62,7 +68,7 @@ impl Watchdog {
                 report_stall(!was_stalled);
             }
         }
-        io::Error::new(io::ErrorKind::TimedOut, format!("silent for {:?}", config.keep_alive_timeout))
+        io::Error::new(io::ErrorKind::TimedOut, format!("silent for {:?}", config.keep_alive * silent))
     }
 }
 
@@ -177,7 +183,8 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
         writer.send(hello(config, outgoing.node)).await?;
         if reader.has_preface().await { read_answer(&mut reader).await } else { Err(DialError::NoFrames) }
     };
-    let welcome = timeout(config.handshake, welcome).await.map_err(silent)??;
+    let events = &outgoing.links.peers.events;
+    let welcome = timeout(config.handshake + events.allowance(), welcome).await.map_err(silent)??;
     let (waiting, turns) = outgoing.queue();
     let sending = send_turns(writer, turns, ticks(config.keep_alive), welcome.accepts_attachments);
     let receiving = async {
@@ -192,7 +199,7 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
         tokio::select! {
             Some(ended) = sender.join_next() => ended.map_err(io::Error::from)?,
             ended = receiving => ended,
-            error = watchdog.expired(config, |_| {}) => Err(error.into()),
+            error = watchdog.expired(config, || events.allowance(), |_| {}) => Err(error.into()),
         }
     };
     outgoing.run(welcome, waiting, transport).await
@@ -281,7 +288,7 @@ pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
         tokio::select! {
             ended = receiving => ended,
             ended = sending => ended,
-            error = watchdog.expired(config, report_stall) => Err::<Infallible, Status>(error.into()),
+            error = watchdog.expired(config, || links.peers.events.allowance(), report_stall) => Err::<Infallible, Status>(error.into()),
         }
     };
     let Err(status) =

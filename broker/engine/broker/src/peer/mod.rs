@@ -103,6 +103,11 @@ pub trait LinkEvents: Send + Sync + 'static {
         format!("node {node}")
     }
 
+    /// The time by which a peer may exceed the timeouts, because the cluster is slow (§6.14).
+    fn allowance(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// The link to this process is up. Messages for it go to `link`.
     fn up(&self, process: Process, link: LinkHandle);
 

@@ -48,7 +48,7 @@ pub(super) enum Taken {
 }
 
 pub(super) struct Peers {
-    events: Arc<dyn LinkEvents>,
+    pub(super) events: Arc<dyn LinkEvents>,
     peers: Mutex<FxHashMap<NodeId, Peer>>,
 }
 
