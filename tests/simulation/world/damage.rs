@@ -84,13 +84,18 @@ impl World {
     /// missing entries have left the ISR.
     fn is_tail_lost(&mut self) -> bool {
         let Some(Shortened { node, queue, last, holders }) = &self.shortened else { return false };
-        let up = self.nodes[index(*node)].up.as_ref();
-        let is_over = self.catalog.queues.get(queue).is_none_or(|assignment| {
-            up.is_some_and(|up| {
-                let has_caught_up = up.shard.stored_log(*queue).is_some_and(|log| log.durable >= *last)
-                    && up.shard.replica(*queue).is_some_and(|replica| replica.commit() >= *last);
-                has_caught_up || !assignment.counts(&up.process.member())
+        let up = |node: NodeId| self.nodes[index(node)].up.as_ref();
+        let has_caught_up = |node: NodeId| {
+            up(node).is_some_and(|up| {
+                up.shard.stored_log(*queue).is_some_and(|log| log.durable >= *last)
+                    && up.shard.replica(*queue).is_some_and(|replica| replica.commit() >= *last)
             })
+        };
+        let is_over = self.catalog.queues.get(queue).is_none_or(|assignment| {
+            let has_left = up(*node).is_some_and(|up| !assignment.counts(&up.process.member()));
+            // As a leader, it may have passed its short log on to new members.
+            let are_complete = assignment.isr.difference(holders).all(|member| has_caught_up(member.node));
+            has_caught_up(*node) || (has_left && are_complete)
         });
         if is_over {
             self.shortened = None;
