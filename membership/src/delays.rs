@@ -24,6 +24,8 @@ const HOPS: u32 = 6;
 const HOPS_PER_RENEWAL: u32 = 2;
 /// How long a delay counts if no prompt renewal follows it.
 const MEMORY: Duration = Duration::from_secs(10);
+/// How long it counts in any case. A renewal shows only that a majority runs, and an extension may be on its way.
+const MIN_MEMORY: Duration = Duration::from_millis(600);
 
 /// The delays that this node has observed.
 pub(crate) struct Delays {
@@ -70,19 +72,28 @@ impl Delays {
         let mut observed = self.observed.lock();
         let duration = began.elapsed();
         if duration <= self.harmless {
-            observed.delays.retain(|(end, _)| *end > began);
             observed.prompt_at = Some(began);
         } else if observed.prompt_at < Some(began) {
             observed.delays.push_back((Instant::now(), (duration - self.harmless) / HOPS_PER_RENEWAL));
         }
     }
 
-    /// The allowance for this node's own observations. It includes a pause that has only just ended, because the timers
-    /// that expired during the pause may run before the tick.
+    /// The allowance for this node's own observations.
     pub(crate) fn own_allowance(&self) -> Duration {
+        self.allowance_within(MIN_MEMORY)
+    }
+
+    /// The allowance for the delays that no prompt renewal has followed.
+    pub(crate) fn lasting_allowance(&self) -> Duration {
+        self.allowance_within(Duration::ZERO)
+    }
+
+    /// Includes a pause that has only just ended, because the timers that expired during it may run before the tick.
+    fn allowance_within(&self, min_memory: Duration) -> Duration {
         let observed = self.observed.lock();
-        let pause = observed.pause().saturating_sub(self.harmless);
-        let longest = observed.delays.iter().map(|(_, length)| *length).fold(pause, Duration::max);
+        let counts = |end: Instant| observed.prompt_at < Some(end) || end.elapsed() < min_memory;
+        let delays = observed.delays.iter().filter(|(end, _)| counts(*end)).map(|(_, length)| *length);
+        let longest = delays.fold(observed.pause().saturating_sub(self.harmless), Duration::max);
         (longest * HOPS).min(MAX_ALLOWANCE)
     }
 
@@ -142,7 +153,13 @@ mod tests {
         assert_eq!(delays.allowance(), 6 * SECOND);
         delays.renewed(Instant::now());
         delays.renewed(before);
-        assert_eq!(delays.allowance(), Duration::ZERO, "an overtaken renewal is outdated");
+        assert_eq!(delays.lasting_allowance(), Duration::ZERO, "an overtaken renewal is outdated");
+        for _ in 0..3 {
+            assert_eq!(delays.allowance(), 6 * SECOND);
+            advance(TICK).await;
+            delays.tick();
+        }
+        assert_eq!(delays.allowance(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]

@@ -225,7 +225,7 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
         let node = core.catalog.state().name_of(suspect.node);
         tracing::info!(node, "node is down: its streams were reset and its port is closed");
         liveness.mark_dead(suspect);
-        report_to_leader(&core, suspect).await;
+        report_to_leader(core.clone(), suspect).await;
     }
 }
 
@@ -248,13 +248,13 @@ async fn is_port_closed(core: &Core, node: NodeId) -> bool {
     false
 }
 
-async fn report_to_leader(core: &Core, suspect: Process) {
+async fn report_to_leader(core: Arc<Core>, suspect: Process) {
     let Some(leader) = core.leader().filter(|leader| *leader != suspect.node && *leader != core.node()) else { return };
     let Ok(mut client) = core.peers.client(leader) else { return };
     let header = Some(core.peers.header(leader));
     let report = SuspectReport { header, suspect: Some(to_wire(suspect, None)) };
     // A lost report is sent again when the leader changes.
-    let _ = tokio::time::timeout(PROBE_TIMEOUT, client.suspect(report)).await;
+    let _ = core.delays.timeout(PROBE_TIMEOUT, client.suspect(report)).await;
 }
 
 /// Updates the live processes whenever gossip, the catalog or the suspicions change.
@@ -280,7 +280,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         if current != leader {
             leader = current;
             for suspect in core.liveness.found() {
-                report_to_leader(&core, suspect).await;
+                tokio::spawn(report_to_leader(core.clone(), suspect));
             }
         }
         tokio::select! {

@@ -64,5 +64,5 @@ async fn wanted(core: &Core) -> Duration {
     sleep(core.delays.harmless).await;
     // A failed request shows a fault, which no extension would help with.
     while echoes.try_join_next().is_some() {}
-    if echoes.is_empty() { before.min(core.delays.own_allowance()) } else { before }
+    if echoes.is_empty() { before.min(core.delays.lasting_allowance()) } else { before }
 }
