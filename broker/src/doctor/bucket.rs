@@ -28,7 +28,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
 
 fn list(config: &Config) -> Result<(), Box<dyn Error>> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        if let Some(bucket) = warren_node::open_bucket(config)? {
+        if let Some(bucket) = warren_node::open_bucket(config, &Default::default())? {
             tokio::time::timeout(TIMEOUT, bucket.directories("")).await.map_err(|_| "the request timed out")??;
         }
         Ok(())

@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::OnceCell;
+use warren_memory::Reservation;
 use warren_replication::archive::WriterId;
 use warren_replication::types::{Index, QueueId};
 
 use crate::object::Block;
 use crate::{BucketError, EntriesKey};
 
-/// The maximum size of all cached chunks, including those that are being fetched.
+/// The maximum size of all cached chunks, including those that are being fetched. A small memory budget lowers it.
 pub(crate) const MAX_BYTES: u64 = 24 << 20;
-/// Read-ahead stops while this many bytes await their readers, so that it does not evict them.
-const MAX_UNREAD_BYTES: u64 = 16 << 20;
 /// A chunk that was not used for this long no longer awaits a reader.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 const MAX_CHUNKS: usize = 256;
@@ -36,6 +35,8 @@ pub(crate) struct Chunk {
     pub(crate) preceding: u64,
     /// The blocks before the first damaged one.
     pub(crate) contents: OnceCell<Result<Vec<Bytes>, BucketError>>,
+    /// Accounts for the contents from the start of their fetch.
+    pub(crate) memory: OnceLock<Reservation>,
 }
 
 impl Chunk {
@@ -57,8 +58,8 @@ impl Slot {
     }
 }
 
-#[derive(Default)]
 pub(crate) struct Cache {
+    max_bytes: u64,
     /// By log and last entry.
     keys: BTreeMap<(Log, Index), EntriesKey>,
     tables: VecDeque<(EntriesKey, Arc<[Block]>)>,
@@ -67,6 +68,10 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
+    pub(crate) const fn new(max_bytes: u64) -> Self {
+        Self { max_bytes, keys: BTreeMap::new(), tables: VecDeque::new(), slots: Vec::new() }
+    }
+
     pub(crate) fn key(&self, log: Log, index: Index) -> Option<EntriesKey> {
         let later = self.keys.range((log, index)..=(log, Index(u64::MAX)));
         later.map(|(_, key)| *key).find(|key| key.first <= index)
@@ -100,7 +105,7 @@ impl Cache {
             return cached;
         }
         let (chunk, now) = (Arc::new(chunk), Instant::now());
-        if let Some(room) = MAX_BYTES.checked_sub(chunk.size()) {
+        if let Some(room) = self.max_bytes.checked_sub(chunk.size()) {
             let mut bytes = self.bytes();
             while bytes > room || self.slots.len() >= MAX_CHUNKS {
                 let victim = self.slots.iter().position(|slot| !slot.awaits_reader(now)).unwrap_or(0);
@@ -115,11 +120,11 @@ impl Cache {
         self.slots.iter().map(|slot| slot.chunk.size()).sum()
     }
 
-    /// The bytes that may be fetched before a reader asks for them.
+    /// The bytes that may be fetched before a reader asks for them, without evicting other unread chunks.
     pub(crate) fn read_ahead_budget(&self) -> u64 {
         let now = Instant::now();
         let unread = self.slots.iter().filter(|slot| slot.awaits_reader(now));
-        MAX_UNREAD_BYTES.saturating_sub(unread.map(|slot| slot.chunk.size()).sum())
+        (self.max_bytes / 3 * 2).saturating_sub(unread.map(|slot| slot.chunk.size()).sum())
     }
 
     /// Records a read that ended before `read_to`. Returns whether it was the chunk's first.

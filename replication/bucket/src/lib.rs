@@ -26,6 +26,7 @@ use std::sync::Arc;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use warren_memory::Pool;
 
 pub use keys::{CheckpointKey, EntriesKey};
 pub use object::{Object, ObjectBuilder};
@@ -55,6 +56,12 @@ impl Bucket {
     #[must_use]
     pub fn url(&self) -> &str {
         &self.0.url
+    }
+
+    /// The pool for the bucket's data in memory. Reads use up to half of it, and leave the rest to uploads.
+    #[must_use]
+    pub fn memory(&self) -> &Pool {
+        &self.0.reader.memory
     }
 
     /// The use of the bucket since it was opened.

@@ -13,6 +13,7 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use parking_lot::Mutex;
+use warren_memory::{Budget, Purpose};
 use warren_tls::invalid;
 
 use crate::directory::Directory;
@@ -42,18 +43,22 @@ impl Bucket {
     ///
     /// # Errors
     /// A URL is invalid, there are no credentials, or a file of the settings is unusable.
-    pub fn open(settings: &BucketSettings) -> io::Result<Self> {
-        Self::open_in(settings, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    pub fn open(settings: &BucketSettings, memory: &Budget) -> io::Result<Self> {
+        Self::open_in(settings, memory, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     }
 
-    pub(crate) fn open_in(settings: &BucketSettings, variable: &dyn Fn(&str) -> Option<String>) -> io::Result<Self> {
+    pub(crate) fn open_in(
+        settings: &BucketSettings,
+        memory: &Budget,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> io::Result<Self> {
         let url = &settings.url;
         match url.split_once("://") {
-            Some(("s3", location)) => Ok(Self::new(url, Backend::S3, s3(location, settings, variable)?)),
+            Some(("s3", location)) => Ok(Self::new(url, Backend::S3, s3(location, settings, variable)?, memory)),
             Some(("file", root)) if root.starts_with('/') => {
                 let files = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
                 let store = PrefixStore::new(files, Path::parse(root).map_err(invalid)?);
-                Ok(Self::new(url, Backend::Directory(Directory::new(root.into())), store))
+                Ok(Self::new(url, Backend::Directory(Directory::new(root.into())), store, memory))
             }
             _ => Err(invalid("expected s3://BUCKET/PREFIX or file:///DIRECTORY")),
         }
@@ -69,12 +74,23 @@ impl Bucket {
     /// failed request may therefore have taken effect.
     #[must_use]
     pub fn in_memory_with(is_reachable: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self::new("memory://", Backend::Memory { is_reachable: Box::new(is_reachable) }, InMemory::new())
+        Self::new(
+            "memory://",
+            Backend::Memory { is_reachable: Box::new(is_reachable) },
+            InMemory::new(),
+            &Budget::default(),
+        )
     }
 
-    fn new(url: &str, backend: Backend, store: impl ObjectStore) -> Self {
+    fn new(url: &str, backend: Backend, store: impl ObjectStore, memory: &Budget) -> Self {
         let (url, store) = (url.to_owned(), Box::new(store));
-        Self(Arc::new(Inner { url, backend, store, counters: Mutex::default(), reader: Reader::new() }))
+        Self(Arc::new(Inner {
+            url,
+            backend,
+            store,
+            counters: Mutex::default(),
+            reader: Reader::new(memory.pool(Purpose::Archive)),
+        }))
     }
 }
 

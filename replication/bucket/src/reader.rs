@@ -1,21 +1,22 @@
 //! Reads archived entries (§7.4). An isolated read fetches only its own blocks. A sequential reader gets growing
 //! chunks, which are fetched concurrently before it asks for them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
+use warren_memory::Pool;
 use warren_replication::archive::Run;
 use warren_replication::types::{Index, QueueId};
 
-use crate::cache::{Cache, Chunk, Log};
+use crate::cache::{self, Cache, Chunk, Log};
 use crate::object::{Block, take_entry};
 use crate::requests::PAGE;
 use crate::{Bucket, BucketError, EntriesKey, blocking, keys};
 
-/// The size at which a chunk ends with its current block.
-const MAX_CHUNK_BYTES: u64 = 4 << 20;
+/// The number of chunks of the largest size that fit into the cache.
+const CACHED_CHUNKS: u64 = 6;
 const READ_AHEAD_CHUNKS: usize = 3;
 /// The limit for all fetches in progress, which the cache may have evicted. A larger entry is fetched alone.
 const MAX_FETCHING_BYTES: u32 = 16 << 20;
@@ -25,12 +26,27 @@ const MAX_HEADER_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Reader {
     pub(crate) cache: Mutex<Cache>,
+    pub(crate) memory: Pool,
+    /// The size at which a chunk ends with its current block.
+    max_chunk_bytes: u64,
+    max_fetching_bytes: u32,
     fetching: Semaphore,
 }
 
 impl Reader {
-    pub(crate) fn new() -> Self {
-        Self { cache: Mutex::default(), fetching: Semaphore::new(MAX_FETCHING_BYTES as usize) }
+    /// The cache and the fetches each get up to a quarter of the pool. The shares are fixed, so that reads never wait for
+    /// uploads.
+    pub(crate) fn new(memory: &Pool) -> Self {
+        let quarter = memory.limit() as u64 / 4;
+        let cache_bytes = quarter.min(cache::MAX_BYTES);
+        let max_fetching_bytes = quarter.clamp(MIN_FETCH_BYTES.into(), MAX_FETCHING_BYTES.into()) as u32;
+        Self {
+            cache: Mutex::new(Cache::new(cache_bytes)),
+            memory: memory.clone(),
+            max_chunk_bytes: cache_bytes / CACHED_CHUNKS,
+            max_fetching_bytes,
+            fetching: Semaphore::new(max_fetching_bytes as usize),
+        }
     }
 }
 
@@ -169,11 +185,19 @@ impl Bucket {
         let table = self.table(key).await?;
         let rest = &table[table.partition_point(|block| block.entries.end <= first)..];
         let head = rest.first().ok_or_else(|| damaged(&key, first))?;
-        let limit = head.bytes.start + bytes.clamp(1, MAX_CHUNK_BYTES);
+        let limit = head.bytes.start + bytes.min(self.0.reader.max_chunk_bytes).max(1);
         let blocks = &rest[..rest.partition_point(|block| block.bytes.start < limit)];
         let tail = blocks.last().unwrap_or(head);
         let (entries, bytes) = (head.entries.start..tail.entries.end, head.bytes.start..tail.bytes.end);
-        Ok(Chunk { key, blocks: blocks.to_vec(), entries, bytes, preceding: 0, contents: OnceCell::new() })
+        Ok(Chunk {
+            key,
+            blocks: blocks.to_vec(),
+            entries,
+            bytes,
+            preceding: 0,
+            contents: OnceCell::new(),
+            memory: OnceLock::new(),
+        })
     }
 
     async fn table(&self, key: EntriesKey) -> Result<Arc<[Block]>, BucketError> {
@@ -193,8 +217,11 @@ impl Bucket {
     /// The intact blocks at the start of a chunk. Concurrent callers share one request.
     async fn contents<'a>(&self, chunk: &'a Chunk) -> Result<&'a [Bytes], BucketError> {
         let fetch = || async {
-            let cost = u32::try_from(chunk.size()).unwrap_or(u32::MAX).clamp(MIN_FETCH_BYTES, MAX_FETCHING_BYTES);
-            let _permit = self.0.reader.fetching.acquire_many(cost).await;
+            let reader = &self.0.reader;
+            let cost =
+                u32::try_from(chunk.size()).unwrap_or(u32::MAX).clamp(MIN_FETCH_BYTES, reader.max_fetching_bytes);
+            let _permit = reader.fetching.acquire_many(cost).await;
+            chunk.memory.get_or_init(|| reader.memory.charge(chunk.size() as usize));
             let (blocks, sizes) = (chunk.blocks.clone(), Vec::from_iter(chunk.blocks.iter().map(Block::size)));
             let parts = self.get_parts(&chunk.key.to_string(), chunk.bytes.start, &sizes).await?;
             blocking(move || {

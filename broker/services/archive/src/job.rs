@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
+use warren_memory::Reservation;
 use warren_replication::archive::{Archive, Change};
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::ArchiveProgress;
@@ -16,8 +17,8 @@ use crate::inherited::NewestObjects;
 use crate::tracker::Leadership;
 use crate::{Archiver, Settings};
 
-/// The memory for all uploads in progress. An object exceeds its share by at most one entry.
-const MAX_UPLOAD_BYTES: u32 = 48 << 20;
+/// The memory for all uploads in progress, unless half of the pool is less. An object exceeds its share by at most one entry.
+const MAX_UPLOAD_BYTES: usize = 48 << 20;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of objects that one request lists or deletes.
 pub(crate) const PAGE: usize = 1000;
@@ -48,11 +49,19 @@ pub(crate) struct Context<H> {
     /// Limits the checkpoints in memory that have no reservation, because their size is not known in advance.
     pub(crate) unreserved_checkpoints: Semaphore,
     pub(crate) newest_objects: NewestObjects,
+    max_upload_bytes: usize,
     memory: Arc<Semaphore>,
+}
+
+/// The memory of one upload.
+pub(crate) struct UploadMemory {
+    _permit: OwnedSemaphorePermit,
+    _charge: Reservation,
 }
 
 impl<H: Host> Context<H> {
     pub(crate) fn new(archiver: Archiver, host: H, bucket: Bucket, cluster: u64) -> Self {
+        let max_upload_bytes = MAX_UPLOAD_BYTES.min(bucket.memory().limit() / 2);
         Self {
             settings: archiver.settings,
             archiver,
@@ -62,14 +71,16 @@ impl<H: Host> Context<H> {
             is_shared: false.into(),
             unreserved_checkpoints: Semaphore::new(2),
             newest_objects: NewestObjects::new(),
-            memory: Arc::new(Semaphore::new(MAX_UPLOAD_BYTES as usize)),
+            max_upload_bytes,
+            memory: Arc::new(Semaphore::new(max_upload_bytes)),
         }
     }
 
     /// Waits for memory, in order of arrival.
-    pub(crate) async fn reserve(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
-        let bytes = bytes.min(MAX_UPLOAD_BYTES.into()) as u32;
-        Arc::clone(&self.memory).acquire_many_owned(bytes).await.map_err(|_| Failure::Interrupted)
+    pub(crate) async fn reserve(&self, bytes: u64) -> Result<UploadMemory, Failure> {
+        let permits = bytes.min(self.max_upload_bytes as u64) as u32;
+        let permit = Arc::clone(&self.memory).acquire_many_owned(permits).await.map_err(|_| Failure::Interrupted)?;
+        Ok(UploadMemory { _permit: permit, _charge: self.bucket.memory().charge(bytes as usize) })
     }
 
     pub(crate) fn may_write(&self) -> bool {

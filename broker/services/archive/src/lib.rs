@@ -71,9 +71,13 @@ enum Activity {
 }
 
 impl Archiver {
-    /// Creates an archiver, which is inactive until [`Self::run`].
+    /// Creates an archiver, which is inactive until [`Self::run`]. Objects are limited to a quarter of the bucket's
+    /// memory, so that one can be encoded while another is written.
     #[must_use]
-    pub fn new(bucket: Option<Bucket>, settings: Settings) -> Self {
+    pub fn new(bucket: Option<Bucket>, mut settings: Settings) -> Self {
+        if let Some(bucket) = &bucket {
+            settings.object_size = settings.object_size.min(bucket.memory().limit() as u64 / 4);
+        }
         Self { bucket, settings, state: Arc::default() }
     }
 

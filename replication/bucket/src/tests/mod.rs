@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use tempfile::TempDir;
+use warren_memory::Budget;
 use warren_message::Message;
 use warren_replication::archive::{ArchivedCheckpoint, Run, WriterId};
 use warren_replication::record::{Entry, Layout};
@@ -53,7 +54,8 @@ async fn read(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize, max_by
 }
 
 fn in_directory(path: &std::path::Path) -> Bucket {
-    Bucket::open(&BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() }).unwrap()
+    let settings = BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() };
+    Bucket::open(&settings, &Budget::new(0)).unwrap()
 }
 
 #[tokio::test]
@@ -122,6 +124,16 @@ async fn large_entries_share_their_buffers_with_the_object_and_the_cache() {
         assert!(first == entries);
         assert_eq!([0, 5].map(|nth| first[nth].as_ptr() == second[nth].as_ptr()), [false, true]);
     }
+}
+
+#[tokio::test]
+async fn reads_use_at_most_half_of_a_small_pool() {
+    let directory = TempDir::new().unwrap();
+    let bucket = in_directory(directory.path());
+    upload(&bucket, 1..=200, 40_000).await;
+    read(&bucket, 1..=200, 40_000, 1 << 20).await.unwrap();
+    let pool = bucket.memory();
+    assert!((1..=pool.limit() / 2).contains(&pool.used()), "{pool:?}");
 }
 
 #[tokio::test]

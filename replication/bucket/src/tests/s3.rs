@@ -11,6 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use warren_memory::Budget;
 
 use crate::BucketError::{Damaged, Missing, Unavailable};
 use crate::{Bucket, BucketSettings};
@@ -57,15 +58,19 @@ fn at(endpoint: &str) -> BucketSettings {
 }
 
 fn open(settings: &BucketSettings) -> std::io::Result<Bucket> {
-    Bucket::open_in(settings, &|name| name.contains("ACCESS_KEY").then(|| "hidden".to_owned()))
+    Bucket::open_in(settings, &Budget::default(), &|name| name.contains("ACCESS_KEY").then(|| "hidden".to_owned()))
 }
 
 #[test]
 fn unusable_settings_are_rejected() {
     let valid = at("http://127.0.0.1:1");
     open(&valid).unwrap();
-    assert!(Bucket::open_in(&valid, &|_| None).unwrap_err().to_string().starts_with("no credentials"));
-    let error = Bucket::open_in(&valid, &|name| name.contains("KEY").then(|| "hid\nden".to_owned())).unwrap_err();
+    assert!(
+        Bucket::open_in(&valid, &Budget::default(), &|_| None).unwrap_err().to_string().starts_with("no credentials")
+    );
+    let error =
+        Bucket::open_in(&valid, &Budget::default(), &|name| name.contains("KEY").then(|| "hid\nden".to_owned()))
+            .unwrap_err();
     assert_eq!(error.to_string(), "AWS_ACCESS_KEY_ID contains invalid characters");
     for invalid in [
         at("http://127.0.0.1:99999"),
