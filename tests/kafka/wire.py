@@ -21,8 +21,8 @@ def varint(number: int) -> bytes:
     return bytes(out + bytes([rest]))
 
 
-def crc32c(data: bytes) -> int:
-    crc = 0xFFFFFFFF
+def crc32c(data: bytes, previous: int = 0) -> int:
+    crc = previous ^ 0xFFFFFFFF
     for byte in data:
         crc ^= byte
         for _ in range(8):

@@ -118,7 +118,7 @@ TEST = [
     Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python drills", [
         Unittest("queues.test_groups queues.test_selectors"),
         Unittest("replication.outdated_node replication.starvation.Starvation"),
-        Unittest("replication.stale_evidence replication.stop_hook"),
+        Unittest("replication.stale_evidence replication.stop_hook replication.founders"),
         Unittest("replication.partial_failures replication.remedies.Returns"),
         Unittest("replication.diagnoses.Checks"),
         python("replication/forming.py"),
@@ -133,6 +133,7 @@ TEST = [
         python("replication/lagging.py"),
         python("replication/reshape.py"),
         python("replication/haproxy.py")], TWO_THREADS),
+    Suite("memory", "One node within a memory limit of 256 MiB", "python", [Unittest("memory.test_*")]),
     Suite("page", "Lints and browser tests of the management page (PICTURES=screenshot directory)", "page",
           ['tests/page/check.sh ${FILTER:+"--test-name-pattern=$FILTER"} "$@"']),
     Suite("remote", "Shovels, federation and sites", "python", [
@@ -194,6 +195,8 @@ SOAK = [
           [f'tests/drills/on_packages.sh "$@" {UNITTEST_FILTER} tests.drills.deployed'], after=WITH_PROGRAMS),
     Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
           [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
+    Suite("docker", "Both images and the Compose file on Docker; skipped without an engine", "python",
+          [f'"$PYTHON" -m tests.suites.unit "$@" {UNITTEST_FILTER} tests.drop_in.on_docker']),
     Suite("migration", 'Migrate from RabbitMQ 3.10, and run it as a site (installs it; OPTIONS="--queues 1000")', "python",
           ['tests/migration/from_rabbitmq.sh "$@"']),
     Suite("link-replacement", "Replace each end of each kind of link under load: RabbitMQ 3.10 and 4.2 by Warren, and back (needs micromamba)",
@@ -215,6 +218,8 @@ SOAK = [
           f"{CARGO_TEST} --test cluster -- --ignored a_busy_machine"),
     Suite("soak-starvation", 'Three nodes serve, and seven start, beside 50 busy threads (MINUTES=30, OPTIONS="--threads 20")', "python",
           [python('replication/busy_machine.py --minutes "${MINUTES:-30}"')], lane="last", in_slice={"MINUTES": "2"}),
+    Suite("soak-memory", "Three nodes with 512 MiB under many queues, fan-outs and crowds of each protocol (SCALE=1 SIZE=2000000 LIMIT=512)",
+          "python", [Unittest("memory.matrix")], in_slice={"SCALE": "0.5"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
@@ -243,8 +248,8 @@ SOAK = [
     dataclasses.replace(KAFKA_MIGRATION, name="soak-kafka-migration", environment={"SOAK": "1"},
                         commands=[Unittest("kafka.migration kafka.tiered_migration")],
                         purpose="The suite kafka-migration with three Kafka nodes, one of which is killed, and with tiered storage"),
-    Suite("kafka-mirror-maker", "MirrorMaker 2 from Kafka 4.1 under load, with configs and checkpoints", "python kafka",
-          [Unittest("kafka.mirror_maker", "--verbose")]),
+    Suite("kafka-mirror-maker", "MirrorMaker 2 from Kafka 4.1 under load, and Kafka Connect in a failover", "python kafka",
+          [Unittest("kafka.mirror_maker", "--verbose"), Unittest("kafka.connect")]),
     Suite("kafka-drill", 'Histories of Kafka clients under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")', "python drills",
           [python("kafka/drill.py")]),
     Suite("mqtt-drill", """MQTT's guarantees under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")""", "python",
@@ -268,7 +273,7 @@ SOAK = [
 # CI runs one of these after `make test`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
 SLICES = [
     ("clients", "new-project", "soak-fuzz"),
-    ("packages", "drop-in", "deployed-drills"),
+    ("packages", "drop-in", "docker", "deployed-drills"),
     ("soak-spring", "soak-delivery", "jms"),
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
     ("upgrade", "soak-shared-log", "soak-chaos"),
@@ -277,6 +282,7 @@ SLICES = [
     ("kafka-drill", "mqtt-drill", "docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-capacity", "archive-chaos"),
+    ("soak-memory",),
 ]
 
 ON_REQUEST = [

@@ -54,8 +54,12 @@ async fn read(bucket: &Bucket, entries: RangeInclusive<u64>, size: usize, max_by
 }
 
 fn in_directory(path: &std::path::Path) -> Bucket {
+    in_directory_with(path, &Budget::default())
+}
+
+fn in_directory_with(path: &std::path::Path, memory: &Budget) -> Bucket {
     let settings = BucketSettings { url: format!("file://{}", path.display()), ..BucketSettings::default() };
-    Bucket::open(&settings, &Budget::new(0)).unwrap()
+    Bucket::open(&settings, memory).unwrap()
 }
 
 #[tokio::test]
@@ -129,7 +133,7 @@ async fn large_entries_share_their_buffers_with_the_object_and_the_cache() {
 #[tokio::test]
 async fn reads_use_at_most_half_of_a_small_pool() {
     let directory = TempDir::new().unwrap();
-    let bucket = in_directory(directory.path());
+    let bucket = in_directory_with(directory.path(), &Budget::new(0));
     upload(&bucket, 1..=200, 40_000).await;
     read(&bucket, 1..=200, 40_000, 1 << 20).await.unwrap();
     let pool = bucket.memory();
