@@ -7,6 +7,7 @@ pub mod cli;
 pub mod doctor;
 mod log_file;
 mod log_guard;
+mod log_queue;
 mod log_rotation;
 pub mod telemetry;
 mod text;

@@ -24,6 +24,7 @@ use warren_node::{LogControl, LogLines, LogTap};
 
 use crate::log_file::LogFile;
 use crate::log_guard::{Guarded, Usage, report_dropped};
+use crate::log_queue::{self, LogQueue};
 use crate::log_rotation::Rotation;
 use crate::text;
 
@@ -33,15 +34,24 @@ use crate::text;
 /// # Errors
 /// The log file cannot be opened, or the process logs already.
 pub fn init(config: &LogConfig) -> io::Result<LogLines> {
+    log_queue::guard_stderr()?;
+    warren_broker::process::restart::set_log_flush(flush);
     let (outputs, lines) = open_outputs(config)?;
     tracing_subscriber::registry().with(outputs).try_init().map_err(io::Error::other)?;
     Ok(lines)
 }
 
+/// Waits briefly until buffered lines are written. The process must call this before it exits.
+pub fn flush() {
+    log_queue::flush();
+}
+
 fn open_outputs(config: &LogConfig) -> io::Result<(Outputs, LogLines)> {
     let console = match config.console {
-        Console::Stderr => Some(BoxMakeWriter::new(io::stderr)),
-        Console::Stdout => Some(BoxMakeWriter::new(io::stdout)),
+        Console::Stderr => Some(log_queue::stderr().map_or_else(|| BoxMakeWriter::new(io::stderr), BoxMakeWriter::new)),
+        Console::Stdout => {
+            Some(LogQueue::for_stream(io::stdout())?.map_or_else(|| BoxMakeWriter::new(io::stdout), BoxMakeWriter::new))
+        }
         Console::Off => None,
     };
     let mut control = Control::default();
@@ -50,7 +60,13 @@ fn open_outputs(config: &LogConfig) -> io::Result<(Outputs, LogLines)> {
     if let Some(path) = &config.file {
         let file = LogFile::open(path, Rotation::of(config))?;
         let filter = control.add(filter(config).with_default(level_filter(config.file_level.unwrap_or(config.level))));
-        outputs.push(output(BoxMakeWriter::new(Mutex::new(file)), config.file_format.unwrap_or(config.format), filter));
+        // The path may be /dev/stdout or a named pipe.
+        let writer = if path.is_file() {
+            BoxMakeWriter::new(Mutex::new(file))
+        } else {
+            BoxMakeWriter::new(LogQueue::start(file)?)
+        };
+        outputs.push(output(writer, config.file_format.unwrap_or(config.format), filter));
     }
     let (mut layers, usage): (Vec<_>, _) = outputs.into_iter().unzip();
     report_dropped(usage)?;

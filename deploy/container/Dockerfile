@@ -36,13 +36,13 @@ RUN apt-get update \
     && apt-get install --yes --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/*
 
-# RabbitMQ's management images include this script, and Testcontainers runs it in the container.
+# Version 1 of rabbitmqadmin, which Testcontainers runs in the container. The command of that name adds the syntax of version 2.
 FROM debian:bookworm-slim AS rabbitmqadmin
 RUN apt-get update \
     && cd /tmp \
     && apt-get download rabbitmq-server \
     && dpkg-deb --extract rabbitmq-server_*.deb package \
-    && install -D package/usr/bin/rabbitmqadmin /tool/usr/local/bin/rabbitmqadmin \
+    && install -D package/usr/bin/rabbitmqadmin /tool/usr/local/bin/rabbitmqadmin-v1 \
     && install -D --mode 644 package/usr/share/doc/rabbitmq-server/copyright /tool/usr/share/doc/rabbitmqadmin/copyright \
     && rm -rf package rabbitmq-server_*.deb /var/lib/apt/lists/*
 
@@ -58,6 +58,8 @@ RUN groupadd --system --gid 999 rabbitmq \
     && install --directory --owner rabbitmq --group rabbitmq --mode 1777 \
         /etc/rabbitmq /etc/rabbitmq/conf.d /var/lib/rabbitmq /var/log/rabbitmq \
     && mkdir -p /opt/rabbitmq/sbin \
+    && install --directory --owner rabbitmq --group rabbitmq /opt/rabbitmq/plugins \
+    && ln -s opt/rabbitmq/plugins /plugins \
     && for name in rabbitmq-server rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues \
         rabbitmq-streams rabbitmq-upgrade; do \
         ln -s /usr/bin/warren /opt/rabbitmq/sbin/$name && ln -s /usr/bin/warren /usr/sbin/$name || exit; \
@@ -72,11 +74,13 @@ RUN groupadd --gid 42400 kolla \
 COPY deploy/container/rabbitmq/kolla /usr/local/bin
 COPY deploy/container/rabbitmq/bitnami /opt/bitnami/scripts
 COPY --from=rabbitmqadmin /tool/usr /usr
+COPY --chmod=755 deploy/container/rabbitmq/rabbitmqadmin.py /usr/local/bin/rabbitmqadmin
 COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/enabled_plugins /etc/rabbitmq/
 COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/10-defaults.conf /etc/rabbitmq/conf.d/
 COPY --chmod=755 deploy/container/rabbitmq/docker-entrypoint.sh /usr/local/bin/
 COPY --from=program /usr /usr
 ENV PATH=/opt/rabbitmq/sbin:$PATH \
+    RABBITMQ_HOME=/opt/rabbitmq \
     HOME=/var/lib/rabbitmq \
     LANG=C.UTF-8
 VOLUME /var/lib/rabbitmq
@@ -88,16 +92,18 @@ CMD ["rabbitmq-server"]
 FROM base AS warren
 COPY --from=program /usr /usr
 # The UID is fixed because Kubernetes manifests and volume ownership refer to it.
-RUN useradd --uid 5672 --user-group --create-home --home-dir /var/lib/warren --shell /usr/sbin/nologin warren
-# [::] accepts IPv4 too, and also works on a machine without IPv6.
-ENV WARREN_NODE__DATA=/var/lib/warren/data \
-    WARREN_AMQP__LISTEN=[::]:5672 \
-    WARREN_HTTP__LISTEN=[::]:15672
+# A volume or tmpfs on either directory inherits mode 1777, so that any UID works. The node closes its data to other users.
+RUN useradd --uid 5672 --user-group --home-dir /var/lib/warren --shell /usr/sbin/nologin warren \
+    && install --directory --owner warren --group warren --mode 1777 /var/lib/warren /var/lib/warren/data
+# Unlike other variables, these yield to a configuration file. [::] accepts IPv4 too, and also works on a machine without IPv6.
+ENV WARREN_DEFAULT_NODE__DATA=/var/lib/warren/data \
+    WARREN_DEFAULT_AMQP__LISTEN=[::]:5672 \
+    WARREN_DEFAULT_HTTP__LISTEN=[::]:15672
 VOLUME /var/lib/warren
 # The protocols other than AMQP are off until their addresses are set: see docs/getting-started/install.md.
 EXPOSE 1883 5551 5552 5553 5554 5671 5672 7100 7200 7200/udp 8883 9092 9093 9094 9095 15672 15673 15674 15675 15676 15677 15678 15692 61613 61614
 USER 5672:5672
 # A node that is waiting for its peers counts as healthy, because a restart would not help.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/bin/bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [[ $status == 200 ]]"]
+HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/usr/bin/warren", "health"]
 ENTRYPOINT ["/usr/bin/warren"]
 CMD ["server"]

@@ -6,6 +6,8 @@
 //!
 //! A reset breaks that argument, because the node leaves a cluster that lives on in the others. So a reset node announces
 //! its former peers, and no cluster forms until all of them have lost theirs too.
+//!
+//! Growth breaks it as well: the added nodes may be enough for a second set. The *founders* belong to every set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -106,7 +108,7 @@ pub(crate) async fn step(
     roster: &Roster,
     complete: &mut Option<Instant>,
 ) -> Result<Step, MembershipError> {
-    if let Some(why) = surviving_cluster(roster) {
+    if let Some(why) = surviving_cluster(core, roster) {
         *complete = None;
         return Ok(Step::Wait(WaitReason::Refused(why)));
     }
@@ -140,10 +142,19 @@ fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Announcement> {
     seen.into_iter().map(|seen| (seen.record.process().node, seen)).collect()
 }
 
-/// Describes a cluster that may still exist, because a former peer of a present node has not been seen without one.
-pub(crate) fn surviving_cluster(roster: &Roster) -> Option<String> {
+/// Describes a cluster that may still exist, because a founder, or a former peer of a present node, has not been seen
+/// without one.
+pub(crate) fn surviving_cluster(core: &Core, roster: &Roster) -> Option<String> {
     let present = nodes(roster);
     let names: BTreeSet<&str> = present.values().map(|seen| seen.record.name.as_str()).collect();
+    let founders = core.config.founders.iter().map(String::as_str);
+    let absent: Vec<&str> = founders.filter(|founder| !names.contains(founder)).collect();
+    if !absent.is_empty() {
+        return Some(format!(
+            "no cluster was found, and a new one needs all nodes in `cluster.founders`: start {}",
+            absent.join(" and ")
+        ));
+    }
     present.values().find_map(|Announcement { record, .. }| {
         let peers = record.former_peers.iter().map(String::as_str);
         let missing: Vec<&str> = peers.filter(|peer| !names.contains(peer)).collect();
@@ -175,9 +186,12 @@ async fn first_seed(core: &Core, present: &BTreeMap<NodeId, &Announcement>) -> F
     let addresses: BTreeSet<SocketAddr> = found.map(Iterator::collect).unwrap_or_default();
     let at = |addr: &SocketAddr| present.iter().find(|(_, seen)| seen.record.catalog == *addr).map(|(node, _)| *node);
     let mut nodes: BTreeSet<NodeId> = addresses.iter().filter_map(at).collect();
-    // Many machines resolve their own name to a loopback address, on which no node listens.
-    let loopback = |addr: &SocketAddr| addr.ip().is_loopback() && addr.port() == core.address.port();
-    if nodes.is_empty() && seed.parse::<SocketAddr>().is_err() && addresses.iter().any(loopback) {
+    // A machine may resolve its own name to a loopback address, or to its address in another network than its peers'.
+    let is_here = |addr: &SocketAddr| {
+        addr.port() == core.address.port()
+            && (addr.ip().is_loopback() || core.config.listen.ip().is_unspecified() && is_own(core, addr))
+    };
+    if nodes.is_empty() && seed.parse::<SocketAddr>().is_err() && addresses.iter().any(is_here) {
         nodes.insert(core.node());
     }
     let same_family = addresses.iter().filter(|addr| addr.is_ipv4() == core.address.is_ipv4());
@@ -291,7 +305,7 @@ impl Core {
             return Err(Denied::Unavailable(format!("it belongs to cluster {cluster}")));
         }
         // The candidate may run an earlier release, or lack this node's announcement.
-        if let Some(why) = self.roster.get().and_then(|roster| surviving_cluster(&roster.borrow())) {
+        if let Some(why) = self.roster.get().and_then(|roster| surviving_cluster(self, &roster.borrow())) {
             return Err(Denied::Unavailable(why));
         }
         self.promise.lock().give(process, self.process).map_err(|holder| {

@@ -8,7 +8,7 @@ import subprocess
 
 from tests.ctl.fixtures import NodeTest
 from tests.ctl.members import QUORUM, Member, Members, together
-from tests.support.cluster import WARREN
+from tests.support.cluster import WARREN, eventually
 
 
 class Joining(Members):
@@ -36,6 +36,15 @@ class Joining(Members):
         node = Member(self, "weak", self.host, "secret-cookie").spawn().wait()
         self.assertIn("WARREN_CLUSTER__ALLOW_WEAK_SECRET", node.ctl("join_cluster", f"other@{self.host}", status=69))
         self.assertIn("join_cluster failed", (node.target.work / "log").read_text())
+        self.assertIn("stays stopped", node.ctl("start_app", status=69))
+        node.ctl("shutdown")
+        node.spawn()
+        eventually("answering", lambda: node.target.run(["rabbitmqctl", "ping"]).returncode == 0)
+        self.assertIn("stays stopped", node.ctl("start_app", status=69))
+        node.ctl("check_running", status=69)
+        node.ctl("shutdown")
+        node.target.environment["WARREN_CLUSTER__ALLOW_WEAK_SECRET"] = "true"
+        node.spawn().wait().ctl("check_running")
 
 
 class Discovery(Members):

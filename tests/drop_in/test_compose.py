@@ -171,4 +171,6 @@ class Compose(Case):
         broker = self.start(mounts=[Mount(volume, "/var/lib/rabbitmq")])
         self.assertNotEqual(broker.wait(), 0)
         self.assertIn("warren migrate", broker.log())
+        self.assertIn("--renew-anon-volumes", broker.log())
         self.assertEqual(set(volume.rglob("*")), files)
+        self.assertEqual({path.stat().st_uid for path in (volume, *files)}, {0})

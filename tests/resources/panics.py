@@ -179,7 +179,7 @@ class EveryTask(PanicTest):
                     "archive.interval=1s", f"archive.object-size={backlogs.OBJECT_SIZE}",
                     f"log.file={files}/log", "log.console=stderr", "log.rotate-size=1KiB", "log.rotate-compress=true", nodes=1)
         tasks = names_in_source("spawn|supervised|until_failure|Worker::start|injection::point") - {"connection"}
-        at_start = AT_START | names_in_source("spawn_thread") - tasks - set(TRIGGERS)
+        at_start = AT_START | names_in_source("spawn_thread") - tasks - set(TRIGGERS) - {"log-writer"}  # A log in a file has no thread.
         supervisor = (ROOT / "broker/node/src/supervisor.rs").read_text()
         dispensable = set(re.findall(r'"(.+?)"', supervisor.partition("const DISPENSABLE")[2].partition("];")[0]))
         self.assertEqual((dispensable | AT_START | IN_CLUSTER | set(TRIGGERS)) - tasks - names_in_source("spawn_thread"), set())

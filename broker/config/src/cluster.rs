@@ -22,8 +22,10 @@ pub struct ClusterConfig {
     /// The family that the node advertises to its peers if its name has both; absent = the resolver's first address.
     pub preferred_family: Option<AddressFamily>,
     /// How many nodes a new cluster waits for before it forms; absent = as many
-    /// as there are seeds.
+    /// as there are seeds or founders.
     pub expected_size: Option<usize>,
+    /// The names of the nodes without which no new cluster forms.
+    pub founders: Vec<String>,
     /// The number of nodes that the health check `reached-target-cluster-size` waits for.
     pub target_size: Option<usize>,
     /// Labels that the API's overview shows.
@@ -61,6 +63,8 @@ pub struct Joining {
     pub gossip_name: Option<String>,
     /// Why the node can neither join nor be joined, and the fix.
     pub obstacle: Option<String>,
+    /// Whether the obstacle is a weak cookie, which RabbitMQ would accept.
+    pub has_weak_cookie: bool,
     /// Whether the peer and membership ports are defaults, which the node may replace with free ones.
     pub picks_ports: bool,
     /// Whether the node must wait for an existing cluster instead of forming one.
@@ -99,6 +103,7 @@ impl Default for ClusterConfig {
             seeds: Vec::new(),
             preferred_family: None,
             expected_size: None,
+            founders: Vec::new(),
             target_size: None,
             tags: BTreeMap::new(),
             definitions: None,
@@ -120,6 +125,6 @@ impl ClusterConfig {
     /// How many nodes a new cluster consists of when it forms.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.expected_size.unwrap_or(self.seeds.len()).max(1)
+        self.expected_size.unwrap_or(self.seeds.len().max(self.founders.len())).max(1)
     }
 }

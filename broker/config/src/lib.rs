@@ -1,4 +1,4 @@
-//! A node's configuration: built-in defaults, then a TOML file, then `WARREN_*`
+//! A node's configuration: built-in defaults, an image's defaults, then a TOML file, then `WARREN_*`
 //! environment variables, then command-line settings, each overriding the ones
 //! before. [`rabbitmq`] adds RabbitMQ's files and variables as a layer below the TOML file.
 //! deploy/warren.toml is the commented sample of every option.
@@ -10,6 +10,7 @@ pub mod auth;
 mod balancing;
 mod cluster;
 pub mod control;
+pub mod data_directory;
 mod error;
 mod interceptors;
 mod kafka;

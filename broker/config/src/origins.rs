@@ -1,5 +1,7 @@
 //! Traces errors at a node's start, such as a port in use or an invalid certificate, back to the user's settings.
 
+use std::collections::BTreeMap;
+
 use crate::error::Origin;
 
 /// The endings of the options whose value a later error quotes: addresses, paths and patterns, but no secrets.
@@ -19,9 +21,16 @@ const QUOTED: [&str; 13] = [
     "default-read",
 ];
 
-/// Where the addresses, paths and patterns of a configuration were set.
+/// Where the options of a configuration were set.
 #[derive(Clone, Debug, Default)]
-pub struct Origins(Vec<Setting>);
+pub struct Origins {
+    /// The addresses, paths and patterns.
+    quoted: Vec<Setting>,
+    /// The place and key of each option that the operator has set.
+    pub(crate) sources: BTreeMap<String, String>,
+    /// Descriptions of the operator's settings that another source overrides. They contain no secrets.
+    pub overridden: Vec<String>,
+}
 
 #[derive(Clone, Debug)]
 struct Setting {
@@ -44,7 +53,13 @@ impl Origins {
     }
 
     pub(crate) fn add(&mut self, value: &str, origin: &Origin, key: &str) {
-        self.0.push(Setting { value: value.to_owned(), source: format!("{origin}: {key}") });
+        self.quoted.push(Setting { value: value.to_owned(), source: format!("{origin}: {key}") });
+    }
+
+    /// The place and key with which the operator has set an option, or else the option's name.
+    #[must_use]
+    pub fn source<'a>(&'a self, option: &'a str) -> &'a str {
+        self.sources.get(option).map_or(option, String::as_str)
     }
 
     /// Prefixes an error with the place and key of the setting whose value it quotes, and appends other settings with
@@ -52,7 +67,7 @@ impl Origins {
     #[must_use]
     pub fn locate(&self, error: &str) -> Option<String> {
         let mut sources: Vec<&str> = Vec::new();
-        for setting in self.0.iter().filter(|setting| quotes(error, &setting.value)) {
+        for setting in self.quoted.iter().filter(|setting| quotes(error, &setting.value)) {
             if !sources.contains(&setting.source.as_str()) {
                 sources.push(&setting.source);
             }

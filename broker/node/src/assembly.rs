@@ -24,7 +24,7 @@ use crate::catalog_requests::Proposals;
 use crate::handle::{Node, Stage};
 use crate::protocols::Description;
 use crate::sockets::Sockets;
-use crate::{NodeError, alarms, settings};
+use crate::{NodeError, addresses, alarms, memory, settings};
 
 /// The other ends of the node's channels, for tasks that start later.
 pub(super) struct Channels {
@@ -48,22 +48,25 @@ pub(super) async fn assemble(
     let listeners = settings::listeners(&config, http, additional, amqp)?;
     let advertised = optional.iter().map(|(it, _)| it.advertised.clone()).collect();
     let listed = watch::Sender::new(Vec::from_iter(optional.iter().map(|(it, _)| it.clone())));
-    let bucket = settings::open_bucket(&config)?;
+    let memory = memory::budget(&config);
+    memory::log_oversized_limits(&config);
+    let bucket = settings::open_bucket(&config, &memory)?;
     alarms::limit_backlogs(&config);
-    let membership = Membership::open(
-        settings::membership(&config, peer, http, amqp.first(), advertised, trust.clone()).await?,
-        database.clone(),
-    )?;
+    let membership = settings::membership(&config, peer, http, amqp.first(), advertised, trust.clone()).await?;
+    let names = addresses::advertised_names(&config, &membership);
+    let membership = Membership::open(membership, database.clone())?;
     let (transfers, moves) = mpsc::unbounded_channel();
     let (events, event_queue) = Events::new();
     let events = Arc::new(events);
+    let shard_count = settings::shards(&config, &memory);
     let shards = Shards::start(ShardsConfig {
         me: membership.process(),
-        count: settings::shards(&config),
-        settings: settings::shard(&config),
+        count: shard_count,
+        settings: memory::fit_shards(settings::shard(&config), shard_count, &memory),
         store: database.clone(),
         catalog: Arc::new(Proposals::new(membership.clone(), Arc::clone(&events))),
         bucket: bucket.clone(),
+        memory: memory.clone(),
         transfers,
         incidents: incidents.clone(),
     })?;
@@ -71,7 +74,7 @@ pub(super) async fn assemble(
     let (blocked, is_blocked) = watch::channel(None);
     let (measured, resources) = watch::channel(Resources::default());
     let (policy_problem, policy_file) = watch::channel(None);
-    let client_settings = settings::clients(&config, client_sockets);
+    let client_settings = settings::clients(&config, client_sockets, &memory);
     let inspector = Arc::new(Inspector::new(Arc::clone(&database), Arc::new(shards.clone())));
     let scrubber =
         settings::scrub(&config).map(|it| Arc::new(Scrubber::new(Arc::clone(&inspector), &config.node.data, it)));
@@ -84,6 +87,7 @@ pub(super) async fn assemble(
         archiver: Archiver::new(bucket, settings::archiver(&config)),
         links: OnceLock::new(),
         routes,
+        spool: client_settings.spool.clone(),
         direct: Arc::new(Direct::new(membership.process().node)),
         events,
         incidents,
@@ -104,6 +108,9 @@ pub(super) async fn assemble(
         policy_file,
         registry: Arc::default(),
         max_connections: client_settings.max_connections,
+        memory,
+        other_password_hash: OnceLock::new(),
+        names,
         config,
     });
     let clients = Clients::new(node.clone(), Arc::clone(&node.registry), client_settings);

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tracing::warn;
-use warren_config::Config;
+use warren_config::{Config, data_directory};
 use warren_store::{Database, Options, StoreError, is_shortage};
+
+use crate::memory;
 
 /// How often opening is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,10 +27,19 @@ pub(super) async fn open(
     let data = &config.node.data;
     let segment_bytes = config.node.segment_size.get();
     let options = Options { segment_bytes, open_files: files, keeps_reserve: true, ..Options::new(&config.node.name) };
+    let options = memory::fit_store(options, &memory::budget(config));
     loop {
+        // The store reports a failure, with advice.
+        let _ = data_directory::create(data);
         let why = match warren_store::open(data, &options) {
             Err(error) if is_shortage(&error) => error.to_string(),
-            opened => return opened,
+            Err(error) => return Err(error),
+            Ok(database) => {
+                if let Err(error) = data_directory::protect_store(data) {
+                    warn!(%error, "cannot close {} to other users", data.display());
+                }
+                return Ok(database);
+            }
         };
         if waits.borrow().is_none() {
             warn!("waiting until the data directory can be opened: {why}");

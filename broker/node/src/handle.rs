@@ -59,6 +59,8 @@ const READ_AHEAD: usize = 4;
 /// The node with all its parts.
 pub(super) struct Node {
     pub(super) config: Config,
+    pub(super) memory: warren_memory::Budget,
+    pub(super) spool: warren_broker::storage::spool::Spool,
     pub(super) database: Arc<Database>,
     pub(super) membership: Membership,
     pub(super) shards: Shards,
@@ -101,6 +103,10 @@ pub(super) struct Node {
     pub(super) registry: Arc<Registry>,
     /// The connection limit, after the open file limit was applied.
     pub(super) max_connections: usize,
+    /// The default user's password hash at the start, if it is not that of the configured password.
+    pub(super) other_password_hash: OnceLock<String>,
+    /// The host names that the node advertises to its peers.
+    pub(super) names: Vec<crate::addresses::AdvertisedName>,
 }
 
 impl Node {
@@ -363,6 +369,10 @@ impl Cluster for Node {
         Box::pin(self.membership.next_renewal())
     }
 
+    fn memory(&self) -> &warren_memory::Budget {
+        &self.memory
+    }
+
     fn stats(&self) -> NodeStats {
         let lease_extension = Duration::from_micros(self.membership.state().lease_extension().awaited);
         let protocols = self.registry.counters();
@@ -388,6 +398,7 @@ impl Cluster for Node {
             commits: self.shards.commit_stats(),
             resources: *self.resources.borrow(),
             spilled: warren_broker::storage::spill::spilled_bytes(),
+            spooled: self.spool.bytes_on_disk(),
             quotas: self.registry.quotas().reports(),
             longest_turn: self.shards.longest_turn(),
             scrub: self.scrubber.as_ref().map(|scrubber| scrubber.stats()),
@@ -406,6 +417,10 @@ fn expiries(protocol: &'static str, server: &warren_tls::Server) -> Vec<Certific
 impl Control for Node {
     fn awaits_peers(&self) -> bool {
         self.awaits_peers.load(Relaxed)
+    }
+
+    fn ignored_settings(&self) -> Vec<String> {
+        crate::ignored_settings::list(self)
     }
 
     fn is_starting(&self) -> bool {
@@ -456,8 +471,10 @@ impl QueueStore for Node {
                 .collect::<Vec<_>>()
         };
         let (database, shards) = (Arc::clone(&self.database), self.shards.clone());
+        let runtime = tokio::runtime::Handle::current();
         warren_tasks::spawn_blocking(move || {
-            backup::read(&database, &shards, &wanted, hold, |chunks| to.blocking_send(chunks).is_ok());
+            let send = |chunk| runtime.block_on(warren_backup::send_chunk(&to, chunk));
+            backup::read(&database, &shards, &wanted, hold, send);
         });
         chunks
     }

@@ -15,6 +15,7 @@
 //! - `supervisor.rs` restarts the node after a panic
 //! - `runtime.rs` applies the settings that the local operator changes
 //! - `lifecycle/` stops, starts, resets and joins the node for `rabbitmqctl`
+//! - `addresses.rs` resolves and follows the node's advertised names; `ignored_settings.rs` finds settings without effect
 //! - `readiness.rs` decides whether a node without a majority reports ready
 //! - `first_start.rs` imports definitions and sets up a new cluster; `log.rs` publishes the log to its exchange
 
@@ -30,11 +31,13 @@ mod events;
 mod file_limit;
 mod first_start;
 mod handle;
+mod ignored_settings;
 mod incidents;
 mod lag;
 pub mod lifecycle;
 mod listeners;
 mod log;
+mod memory;
 mod outage;
 mod protocols;
 mod readiness;
@@ -49,16 +52,17 @@ mod tasks;
 mod usage;
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use warren_broker::shard::StartError;
-use warren_config::rabbitmq::storage::StorageError;
 use warren_config::{Config, Origins};
 use warren_membership::MembershipError;
 use warren_store::{StoreError, is_shortage, is_table_damage};
 
 pub use alarms::{free, memory};
 pub use log::{LogControl, LogLines, LogTap};
+pub use memory::{OversizedLimit, oversized_limits};
 pub use settings::{open_bucket, trust};
 
 /// Why a node did not start, or had to stop.
@@ -67,9 +71,6 @@ pub enum NodeError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The data directory is RabbitMQ's.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
     /// The queues in it cannot be used, or there is no thread for them.
     #[error(transparent)]
     Shards(#[from] StartError),
@@ -85,6 +86,16 @@ pub enum NodeError {
         value: String,
         /// The cause.
         error: io::Error,
+    },
+    /// The peers can no longer reach the node at the address that it has announced.
+    #[error("the address of {name} has changed from {old} to {new}")]
+    AddressChanged {
+        /// The advertised name.
+        name: String,
+        /// The announced address.
+        old: IpAddr,
+        /// The address that replaces it.
+        new: IpAddr,
     },
     /// The cluster's secret cannot be used.
     #[error("cluster.secret-file: {0}")]
@@ -134,7 +145,7 @@ impl NodeError {
     /// resource.
     #[must_use]
     pub fn is_restartable(&self) -> bool {
-        matches!(self, Self::Membership(MembershipError::DiskReset))
+        matches!(self, Self::Membership(MembershipError::DiskReset) | Self::AddressChanged { .. })
             || is_shortage(self)
             // A start replaces a damaged table, unless the damage keeps the store from opening.
             || is_table_damage(self) && !matches!(self, Self::Store(StoreError::Unusable { .. }))

@@ -21,7 +21,6 @@ use warren_broker::transfer::{self, Moves};
 use warren_catalog::Led;
 use warren_client_layer::Clients;
 use warren_client_layer::listener::Handler;
-use warren_config::rabbitmq::storage;
 use warren_config::{AlarmConfig, Config};
 use warren_http_client::model::Resources;
 use warren_http_server::{ControlSocket, Server};
@@ -41,8 +40,8 @@ use crate::sockets::Sockets;
 use crate::supervisor::{Phase, Supervisor};
 use crate::tasks::Tasks;
 use crate::{
-    Boxed, LogLines, NodeError, alarms, archive_alarm, clients, data_directory, file_limit, first_start, incidents,
-    lag, lifecycle, log, outage, readiness, services, settings, usage,
+    Boxed, LogLines, NodeError, addresses, alarms, archive_alarm, clients, data_directory, file_limit, first_start,
+    ignored_settings, incidents, lag, lifecycle, log, outage, readiness, services, settings, usage,
 };
 
 /// How long clients wait at most for the policy file to be read at the start.
@@ -60,7 +59,6 @@ pub(super) async fn serve(
     control: Option<&mut ControlSocket>,
     mut stop: Boxed<()>,
 ) -> Result<(), NodeError> {
-    storage::check(&config.node.data)?;
     let supervisor = Supervisor::install(&config.node.data);
     tokio::select! {
         () = supervisor.pause() => {}
@@ -101,6 +99,7 @@ pub(super) async fn serve(
     let (users, users_changed) = watch::channel(());
     let peers = tokio::select! {
         joined = running.join_cluster(users) => joined?,
+        changed = addresses::changed(&node) => return Err(changed),
         _ = &mut stop => return Ok(()),
     };
     let peer_server = warren_tasks::spawn("peer-server", peers.clone().serve(peer, api.for_nodes()));
@@ -115,12 +114,14 @@ pub(super) async fn serve(
         // A node that has nothing to create proceeds to the orderly shutdown below.
         biased;
         created = first_start::ensure(&node) => created?,
+        changed = addresses::changed(&node) => return Err(changed),
         reason = membership.failed() => {
             close(&node.database);
             return Err(NodeError::Catalog(reason));
         }
         _ = &mut stop => return Ok(()),
     }
+    ignored_settings::check_default_user(&node).await;
     running.watch_alarms(thresholds, channels.blocked, channels.measured);
     if let Some(file) = config.policy.file.clone() {
         running.watch_policy_file(file, channels.policy_problem).await;
@@ -238,6 +239,8 @@ impl Running {
         events::follow(membership, resources.clone(), shards);
 
         let link_config = LinkConfig { trust: self.trust.clone(), ..LinkConfig::new(membership.process(), cluster) };
+        let nodes = self.node.config.cluster.size().max(membership.nodes().len());
+        let link_config = link_config.within(&self.node.memory, nodes.saturating_sub(1));
         let observer =
             PeerEvents::new(shards.clone(), membership.clone(), Arc::clone(direct), Arc::clone(routes.subscribers()));
         let peers = Links::new(link_config, Arc::new(observer));
@@ -297,7 +300,9 @@ impl Running {
         tasks.spawn("archiver", node.archiver.clone().run(shards.clone(), membership.clone()));
         let local =
             clients::LocalBroker { clients: Arc::clone(clients), amqp: Arc::clone(amqp), stop: closing.clone() };
-        let connector = warren_links::Connector::of(Arc::new(local));
+        let pool = node.memory.pool(warren_memory::Purpose::Services);
+        let link_memory = warren_links::LinkMemory::new(pool.clone(), config.node.data.clone());
+        let connector = warren_links::Connector::of(Arc::new(local), link_memory);
         let link_supervisor = warren_tasks::spawn(
             "links",
             warren_links::supervise(
@@ -317,7 +322,7 @@ impl Running {
         let is_blocked = Arc::new(move |vhost: &str| alarm.borrow().is_some() || registry.quotas().is_exhausted(vhost));
         let prepared = warren_tasks::spawn(
             "prepared",
-            warren_prepared::supervise(membership.clone(), connector, is_blocked, links_stop.clone()),
+            warren_prepared::supervise(membership.clone(), connector, pool.clone(), is_blocked, links_stop.clone()),
         );
         [link_supervisor, prepared]
     }
@@ -349,6 +354,7 @@ impl Running {
                 Ok(())
             }
             reason = membership.failed() => Err(NodeError::Catalog(reason)),
+            changed = addresses::changed(&self.node) => Err(changed),
             ended = peer_server => Err(NodeError::PeerServer(match ended {
                 Ok(Ok(())) => "no reason given".to_owned(),
                 Ok(Err(error)) => error.to_string(),

@@ -18,7 +18,7 @@ const RESTARTS: &str = "WARREN_PANIC_RESTARTS";
 const SERIES_GAP: Duration = Duration::from_secs(600);
 /// The number of restarts in a series that are immediate, and that a [`DISPENSABLE`] task can cause.
 const IMMEDIATE_RESTARTS: u32 = 3;
-/// The longest pause before the node starts again.
+/// The longest pause before the node restarts.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// How long a restart waits for the incident to be stored.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,7 +85,7 @@ pub(super) enum Phase {
     Running,
     /// The process exits, because a restart would undo the operator's request.
     Stopping,
-    /// The panic is only printed. The node serves nobody, and a task may panic just because its runtime is gone.
+    /// The panic is only printed. The node has stopped serving clients, and a task may panic just because its runtime is gone.
     Ended,
 }
 
@@ -173,7 +173,7 @@ impl Supervisor {
             });
             self.record(format!("cannot restart the node after a panic: {error}; exiting"));
         }
-        std::process::abort()
+        restart::abort()
     }
 
     /// Logs and stores an incident on another thread: this one may hold the log's lock, and the disk may have stalled.

@@ -34,6 +34,9 @@ pub enum CliError {
     /// A policy or other file is wrong.
     #[error(transparent)]
     Source(#[from] SourceError),
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Storage(#[from] warren_config::data_directory::StorageError),
     /// The policy file is wrong.
     #[error("the policy file is not valid:\n{0}")]
     Policy(#[from] warren_policy_file::PolicyFileError),

@@ -16,6 +16,7 @@ mod drill;
 mod error;
 mod federation;
 mod groups;
+mod health;
 mod incidents;
 mod init;
 mod limit;
@@ -57,7 +58,7 @@ use clap::{Parser, Subcommand};
 pub use error::CliError;
 pub(crate) use output::bytes;
 
-use warren_broker::process::descriptors;
+use warren_broker::process::{descriptors, restart};
 
 /// Warren: a RabbitMQ-compatible message broker cluster.
 #[derive(Debug, Parser)]
@@ -141,6 +142,8 @@ enum Command {
     /// Check this machine for problems that would affect a node. Covers ports, DNS, peers, clocks, file limits,
     /// memory, disk, secrets and certificates, and changes nothing.
     Doctor(doctor::Args),
+    /// Check that the node in this container is ready. Needs no login, and exits with 0 or 1.
+    Health,
     /// Rebuild a cluster from one node's data after a majority of the nodes is permanently lost.
     Recover(recover::Args),
     /// List the messages that were set aside after an unclean takeover or a suspected loss.
@@ -169,6 +172,12 @@ pub fn main(commit: Option<&str>) -> ExitCode {
     }
     if let Some(status) = warren_ctl::main() {
         return status;
+    }
+    // This precedes the parser, so that a container can be stopped as soon as it has started.
+    let is_server = rabbitmq_server::is_called()
+        || std::env::args_os().skip(1).find(|word| word != "--json").is_some_and(|word| word == "server");
+    if is_server && let Err(error) = restart::watch_signals() {
+        return complain(&CliError::signals(error));
     }
     descriptors::raise();
     if rabbitmq_server::is_called() {
@@ -226,6 +235,7 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
         Command::Backup(args) => backup::run(args),
         Command::Restore(args) => restore::run(args),
         Command::Doctor(args) => doctor::run(args),
+        Command::Health => health::run(),
         Command::Recover(args) => recover::run(args),
         Command::Salvage(args) => salvage::run(args),
         Command::Bench(args) => bench::run(args),

@@ -113,7 +113,11 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
 
 /// Writes a line to standard error. If that fails, there is nowhere to report it.
 pub(crate) fn complain(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", text::lines(text));
+    let line = format!("{}\n", text::lines(text));
+    match crate::log_queue::stderr() {
+        Some(queue) => queue.push(line.as_bytes()),
+        None => drop(io::stderr().write_all(line.as_bytes())),
+    }
 }
 
 /// Writes rows under a header.

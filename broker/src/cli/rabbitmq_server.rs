@@ -1,6 +1,6 @@
 //! `rabbitmq-server` and `warren server --rabbitmq`: runs a node with RabbitMQ's configuration and conventions.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -33,6 +33,9 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(60);
 struct Args {
     #[command(flatten)]
     settings: Settings,
+    /// Check the configuration and the contents of the volume, change nothing, and exit.
+    #[arg(long)]
+    check: bool,
 }
 
 /// Whether the program was started under RabbitMQ's name.
@@ -41,16 +44,33 @@ pub(super) fn is_called() -> bool {
 }
 
 pub(super) fn main() -> Result<ExitCode, CliError> {
-    let args = Args::parse_from(std::env::args_os().filter(|argument| argument != DETACHED));
-    run(&args.settings, std::env::args_os().any(|argument| argument == DETACHED))
+    let mut own = vec![OsString::from(NAME)];
+    let mut further = Vec::new();
+    let mut words = std::env::args_os().skip(1);
+    while let Some(word) = words.next() {
+        let text = word.to_string_lossy().into_owned();
+        match text.split('=').next().unwrap_or_default() {
+            "--config" | "--set" if !text.contains('=') => own.extend([word].into_iter().chain(words.next())),
+            "--config" | "--set" | "--rabbitmq" | "--check" | "--help" | "-h" | "--version" | "-V" => own.push(word),
+            _ => further.push(text),
+        }
+    }
+    let args = Args::parse_from(own);
+    if args.check {
+        let loaded = read(&args.settings, &further)?;
+        storage::check(&loaded.environment, &loaded.config)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    run(&args.settings, &further)
 }
 
-pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, CliError> {
+/// `further` are the arguments that RabbitMQ would pass to Erlang.
+pub(super) fn run(settings: &Settings, further: &[String]) -> Result<ExitCode, CliError> {
     if let Some(stopped) = server::stopped() {
-        return server::hold(&stopped, &|| load(settings).map(|loaded| loaded.config));
+        return server::hold(&stopped, &|| load(settings, further).map(|loaded| loaded.config));
     }
-    let Loaded { mut config, mut notes, plugins, .. } = load(settings)?;
-    if is_detached {
+    let Loaded { mut config, mut notes, plugins, .. } = load(settings, further)?;
+    if further.iter().any(|argument| argument == DETACHED) {
         return detach(&config).map(|()| ExitCode::SUCCESS);
     }
     let log = server::start_logging(&config).or_else(|error| {
@@ -86,10 +106,18 @@ pub(super) fn run(settings: &Settings, is_detached: bool) -> Result<ExitCode, Cl
     })
 }
 
+fn read(settings: &Settings, further: &[String]) -> Result<Loaded, CliError> {
+    let mut loaded = settings.load_rabbitmq(&Environment::read(variables())?.with_arguments(further))?;
+    // Only names are logged, because a value may be a secret.
+    let unknown = further.iter().filter(|word| word.starts_with("--")).filter_map(|word| word.split('=').next());
+    loaded.notes.extend(unknown.map(|name| Note::Warning(format!("ignoring the unknown argument {name}"))));
+    Ok(loaded)
+}
+
 /// Reads the configuration, and creates the data directory.
-fn load(settings: &Settings) -> Result<Loaded, CliError> {
-    let mut loaded = settings.load_rabbitmq(&Environment::read(variables())?)?;
-    storage::prepare(&loaded.environment, &loaded.config).map_err(|error| CliError::Node(error.to_string()))?;
+fn load(settings: &Settings, further: &[String]) -> Result<Loaded, CliError> {
+    let mut loaded = read(settings, further)?;
+    storage::prepare(&loaded.environment, &loaded.config)?;
     loaded.config.control.plugins = Some(Plugins::resolve(&loaded.environment, |it| settings.load_rabbitmq(it))?);
     // Without a secret, any local user could administer a single node through its ports for peers.
     let cluster = &mut loaded.config.cluster;

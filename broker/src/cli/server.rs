@@ -1,12 +1,16 @@
 //! `warren server`: runs a node until it is stopped.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rustix::process::{WaitOptions, wait};
+use tokio::signal::unix::{SignalKind, signal};
 use warren_broker::process::restart;
 use warren_config::rabbitmq::{self, Environment, Loaded};
-use warren_config::{Config, load};
+use warren_config::{Config, data_directory, load};
 use warren_local_cluster::process::write_pid_file;
 use warren_node::LogLines;
 use warren_node::lifecycle::{self, Next, Stopped};
@@ -45,10 +49,17 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) fn load(&self) -> Result<Config, CliError> {
+        self.load_with(variables().collect())
+    }
+
+    /// The configuration of a process with these variables.
+    pub(super) fn load_with(&self, variables: BTreeMap<String, String>) -> Result<Config, CliError> {
+        let file = self.config.clone().or_else(|| variables.get("WARREN_CONFIG").map(PathBuf::from));
         if self.rabbitmq {
-            return self.load_rabbitmq(&Environment::read(variables())?).map(rabbitmq_server::report);
+            let loaded = rabbitmq::load(&Environment::read(variables)?, file.as_deref(), &self.set)?;
+            return Ok(rabbitmq_server::report(loaded));
         }
-        Ok(load(self.config.as_deref(), variables(), &self.set)?)
+        Ok(load(file.as_deref(), variables, &self.set)?)
     }
 
     pub(super) fn load_rabbitmq(&self, environment: &Environment) -> Result<Loaded, CliError> {
@@ -58,7 +69,14 @@ impl Settings {
 
 /// The process's environment, without the variables that are not Unicode.
 pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+    unicode(std::env::vars_os())
+}
+
+/// The variables that are Unicode.
+pub(super) fn unicode(
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+) -> impl Iterator<Item = (String, String)> {
+    variables.into_iter().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// Parses `section.option=value`.
@@ -72,12 +90,14 @@ pub(super) fn parse_setting(text: &str) -> Result<(String, String), ValueError> 
 /// Runs until SIGTERM or SIGINT and a clean stop, or until a fatal error.
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.settings.rabbitmq {
-        return rabbitmq_server::run(&args.settings, false);
+        return rabbitmq_server::run(&args.settings, &[]);
     }
     if let Some(stopped) = stopped() {
         return hold(&stopped, &|| args.settings.load());
     }
     let config = args.settings.load()?;
+    data_directory::check_contents(&config.node.data)?;
+    data_directory::check_access(&config.node.data)?;
     let log = start_logging(&config)?;
     serve(config, log, Box::new(|| {}))
 }
@@ -89,9 +109,10 @@ pub(super) fn stopped() -> Option<Stopped> {
 
 /// Runs a stopped process until it exits or starts the broker again. `load` reads the current configuration.
 pub(super) fn hold(stopped: &Stopped, load: &dyn Fn() -> Result<Config, CliError>) -> Result<ExitCode, CliError> {
-    let _pid_file = stopped.pid_file.clone().filter(|file| file.exists()).map(PidFile);
+    let _pid_file = stopped.pid_file.clone().filter(|file| file.exists()).map(|path| PidFile { path, previous: None });
     runtime(1)?.block_on(async {
         let stop = stop_signal().map_err(CliError::signals)?;
+        tokio::spawn(reap_orphans());
         // `start_app` reports an invalid configuration. Until then, the process works without a log.
         let _log = load().and_then(|config| start_logging(&config));
         let next = lifecycle::hold(stopped, &|| load().map_err(|error| error.to_string()), Box::pin(stop)).await;
@@ -133,7 +154,16 @@ pub(super) fn start_logging(config: &Config) -> Result<LogLines, CliError> {
 /// Runs a node, and calls `on_serving` when clients can log in.
 pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>) -> Result<ExitCode, CliError> {
     tracing::info!(version = version::text(), "starting Warren");
-    let (runtime, stopped) = (runtime(config.node.threads)?, Stopped::of(&config));
+    for setting in &config.origins.overridden {
+        tracing::warn!("{setting}");
+    }
+    let runtime = runtime(config.node.threads)?;
+    let stopped = Stopped::of(&config);
+    // Drills are the node's only children, and it needs their exit statuses.
+    if config.http.drills.is_none() {
+        runtime.spawn(reap_orphans());
+    }
+    let stop = runtime.block_on(async { stop_signal() }).map_err(CliError::signals)?;
     // The pid file and the control socket may be on the disk of the data directory.
     warren_store::make_room(&config.node.data);
     let pid_file = match config.node.pid_file.clone().map(PidFile::write).transpose() {
@@ -144,7 +174,6 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
         written => written?,
     };
     let ended = runtime.block_on(async {
-        let stop = stop_signal().map_err(CliError::signals)?;
         match warren_node::run(config, log, on_serving, Box::pin(stop)).await {
             Err(error) if error.is_restartable() => {
                 tracing::warn!("restarting the node: {error}");
@@ -160,18 +189,19 @@ pub(super) fn serve(config: Config, log: LogLines, on_serving: Box<dyn FnOnce()>
     // The pid file is removed last: whoever waits for that may start the node again, since nothing
     // holds its data.
     drop(runtime);
-    drop(pid_file);
+    if let Some(mut pid_file) = pid_file
+        && ended.is_ok()
+    {
+        pid_file.previous = None;
+    }
     ended.map(|()| ExitCode::SUCCESS)
 }
 
 /// Completes when the process is asked to stop.
 fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
-    use tokio::signal::unix::{SignalKind, signal};
-    restart::watch_signals()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    // It has the policy file read again. A node without one must not end by it.
-    drop(signal(SignalKind::hangup())?);
+    restart::defer_signals();
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => tracing::info!("received SIGTERM, shutting down"),
@@ -180,23 +210,47 @@ fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
     })
 }
 
+/// Collects the exit statuses of the processes that a container's first process inherits. They would stay as zombies.
+async fn reap_orphans() {
+    if std::process::id() != 1 {
+        return;
+    }
+    let Ok(mut exits) = signal(SignalKind::child()) else { return };
+    loop {
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        if exits.recv().await.is_none() {
+            return;
+        }
+    }
+}
+
 /// The pid file, which exists as long as the node runs.
-struct PidFile(PathBuf);
+struct PidFile {
+    path: PathBuf,
+    /// The process that the file named before. If it still runs, a failed start returns the file to it.
+    previous: Option<u32>,
+}
 
 impl PidFile {
     fn write(path: PathBuf) -> Result<Self, CliError> {
         if let Some(directory) = path.parent().filter(|directory| *directory != Path::new("")) {
             std::fs::create_dir_all(directory).map_err(CliError::file("create the directory", directory))?;
         }
+        let previous = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
         write_pid_file(&path, std::process::id()).map_err(CliError::file("write", &path))?;
-        Ok(Self(path))
+        Ok(Self { path, previous })
     }
 }
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_file(&self.0) {
-            output::complain(&format!("warren: cannot remove {}: {error}", self.0.display()));
+        let is_running = |pid: &u32| *pid != std::process::id() && Path::new(&format!("/proc/{pid}")).exists();
+        let released = match self.previous.filter(is_running) {
+            Some(pid) => write_pid_file(&self.path, pid),
+            None => std::fs::remove_file(&self.path),
+        };
+        if let Err(error) = released {
+            output::complain(&format!("warren: cannot remove {}: {error}", self.path.display()));
         }
     }
 }

@@ -197,6 +197,9 @@ pub(super) fn show(view: ClusterView) -> Result<(), CliError> {
         )?;
         view.unowned_links.iter().try_for_each(|link| output::say(&format!("  {link}")))?;
     }
+    for setting in &view.ignored_settings {
+        output::say(&format!("warning: {}: {setting}", view.answered_by))?;
+    }
     view.mode_conflicts.iter().chain(&view.unsatisfiable_policies).try_for_each(|line| output::say(line))
 }
 

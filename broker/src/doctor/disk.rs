@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use warren_config::Config;
+use warren_config::{Config, data_directory};
 
 use super::Finding;
 use crate::cli::bytes;
@@ -35,6 +35,9 @@ const UNFIT: [(i64, &str); 4] = [
 
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let data = &config.node.data;
+    if let Err(error) = data_directory::check_contents(data) {
+        return vec![Finding::problem(DATA, error.to_string(), "the node does not start with this directory")];
+    }
     // Before the first start, the nearest existing ancestor stands in for the data directory.
     let Some(directory) = data
         .ancestors()
@@ -65,6 +68,9 @@ fn permissions(data: &Path, directory: &Path) -> Finding {
     let mode = directory.metadata().map_or(0, |directory| directory.permissions().mode());
     match mode & 0o007 {
         0 => Finding::ok(DATA, format!("{} is not accessible to other users", directory.display())),
+        _ if !data_directory::is_exposed(data) => {
+            Finding::ok(DATA, format!("the messages in {} are not accessible to other users", data.display()))
+        }
         _ => {
             let says = format!("{} contains messages and is accessible to all local users", directory.display());
             Finding::warning(DATA, says, format!("chmod o= {}", directory.display()))

@@ -5,6 +5,7 @@
 //! - `peers.rs`: the other nodes: names, ports, the cluster's secret, clocks
 //! - `disk.rs`: the data directory and its disk; `machine.rs`: open files and memory
 //! - `secrets.rs`: certificates, and who can read what
+//! - `settings.rs`: settings that have no effect
 //! - `bucket.rs`: access to the bucket, and policies that need one
 
 mod bucket;
@@ -13,9 +14,12 @@ mod machine;
 mod peers;
 mod ports;
 mod secrets;
+mod settings;
 
 use serde::Serialize;
 use warren_config::Config;
+
+pub(crate) use ports::local_client;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -68,6 +72,7 @@ pub fn examine(config: &Config) -> Vec<Finding> {
         disk::check(config),
         secrets::check(config),
         bucket::check(config),
+        settings::check(config),
     ]
     .concat()
 }

@@ -16,7 +16,7 @@ use super::Finding;
 
 const ABOUT: &str = "ports";
 /// The timeout for detecting a running node.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses, with the options that set them and whether they are for UDP, too.
 fn listeners(config: &Config) -> Vec<(String, SocketAddr, bool)> {
@@ -85,18 +85,19 @@ pub(super) fn check(config: &Config) -> (Vec<Finding>, Option<i32>) {
 
 /// Requests `/health` at this node's HTTP address.
 pub(super) fn health(config: &Config) -> Result<HealthView, ClientError> {
+    local_client(config, "", Secret::default()).get("/health", &[])
+}
+
+/// A client for this node's HTTP address.
+pub(crate) fn local_client(config: &Config, username: &str, password: Secret) -> Client {
     let mut address = config.http.listen;
     if address.ip().is_unspecified() {
         // `[::]` includes IPv4, and a machine that has disabled IPv6 lacks `::1`.
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    let target = Target {
-        node: format!("http://{address}"),
-        authorities: None,
-        username: String::new(),
-        password: Secret::default(),
-    };
-    Client::with_timeout(target, TIMEOUT).get("/health", &[])
+    let target =
+        Target { node: format!("http://{address}"), authorities: None, username: username.to_owned(), password };
+    Client::with_timeout(target, TIMEOUT)
 }
 
 /// The name of the node that answers at this node's HTTP address.

@@ -155,7 +155,8 @@ class Container:
             root.bind(mount.source, mount.target, mount.read_only)
         (root / "/etc/hostname").write_text(f"{self.host.hostname}\n")
         for name in ("hosts", "host.conf", "resolv.conf"):
-            root.bind(self.host.network.directory / name, f"/etc/{name}", read_only=True)
+            if all(mount.target != f"/etc/{name}" for mount in spec.mounts):
+                root.bind(self.host.network.directory / name, f"/etc/{name}", read_only=True)
         if spec.read_only:
             root.make_read_only()
 

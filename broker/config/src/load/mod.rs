@@ -1,7 +1,7 @@
 //! Combines the layers of the configuration, and finds out which layer a mistake is in.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use figment::error::{Actual, Kind};
 use figment::providers::Serialized;
@@ -9,6 +9,7 @@ use figment::util::nest;
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
+use super::data_directory::{has_data, is_same};
 use super::error::Origin;
 use super::lenient::deserialize_lenient;
 use super::{Config, ConfigError, Origins, Problem, SourceFile};
@@ -16,6 +17,9 @@ use super::{Config, ConfigError, Origins, Problem, SourceFile};
 /// Environment variables with this prefix, and `__` between section and option, are settings:
 /// `WARREN_AMQP__LISTEN` is `amqp.listen`.
 const PREFIX: &str = "WARREN_";
+/// After [`PREFIX`], this marks a default of a container image, which every other source overrides.
+const IMAGE_DEFAULT: &str = "DEFAULT_";
+const DATA: &str = "node.data";
 
 /// Reads a node's configuration.
 ///
@@ -37,6 +41,8 @@ pub(crate) struct Layers {
     file: Option<SourceFile>,
     environment: Environment,
     command_line: Layer,
+    /// The image's data directory, if the node stays in it. See [`Self::retain_data`].
+    retained: Option<PathBuf>,
 }
 
 /// Settings that were translated from another format. They apply below all [`Layers`].
@@ -63,6 +69,12 @@ impl Base {
     /// The foreign key and place of the option with this path, or of the list or table that contains it.
     fn source(&self, path: &[String]) -> Option<(&String, &(String, Origin))> {
         (1..=path.len()).rev().find_map(|length| self.origins.get_key_value(&path[..length].join(".")))
+    }
+
+    /// The place and key of the foreign setting that an option stems from.
+    fn describe(&self, option: &str) -> Option<String> {
+        let (key, origin) = self.origins.get(option).filter(|(_, origin)| *origin != Origin::Default)?;
+        Some(describe(origin, key))
     }
 
     /// Restates a problem in terms of the foreign key, if one has set the option or requires it.
@@ -103,12 +115,76 @@ impl Layers {
         for (key, value) in overrides {
             command_line.set(key, value);
         }
-        Ok(Self { file, environment, command_line })
+        let mut layers = Self { file, environment, command_line, retained: None };
+        layers.retain_data()?;
+        Ok(layers)
+    }
+
+    /// Keeps a node in the image's data directory while its data is there. The images up to 0.5.0 used that directory
+    /// regardless of the file.
+    fn retain_data(&mut self) -> Result<(), ConfigError> {
+        let Ok(default) = self.environment.defaults.settings.extract_inner::<PathBuf>(DATA) else { return Ok(()) };
+        let origin = self.origin(&path_of(DATA)).unwrap_or(Origin::Default);
+        if !has_data(&default) || matches!(origin, Origin::Environment(_) | Origin::CommandLine) {
+            return Ok(());
+        }
+        if let Origin::File(place) = &origin {
+            let Some(written) = self.in_file(DATA).and_then(Value::as_str) else { return Ok(()) };
+            let configured = place.file.with_file_name("").join(written);
+            if is_same(&configured, &default) {
+                return Ok(());
+            }
+            if has_data(&configured) {
+                let reason = format!(
+                    "both {} and {} contain a node's data, and the images up to 0.5.0 used the latter; set \
+                     WARREN_NODE__DATA to the directory to use",
+                    configured.display(),
+                    default.display()
+                );
+                return Err(ConfigError::Invalid(vec![(origin, Problem::new(DATA, reason))]));
+            }
+        }
+        self.environment.layer.set(DATA, &default.to_string_lossy());
+        self.retained = Some(default);
+        Ok(())
+    }
+
+    fn in_file(&self, option: &str) -> Option<&Value> {
+        let (section, key) = option.split_once('.')?;
+        self.file.as_ref()?.values().get(section)?.as_dict()?.get(key)
+    }
+
+    /// The place and key of the setting that determines an option, unless that is a default.
+    fn source(&self, base: &Base, option: &str) -> Option<String> {
+        self.origin(&path_of(option)).map(|origin| describe(&origin, option)).or_else(|| base.describe(option))
+    }
+
+    /// Describes a setting of an option that loses to a variable, or a foreign one that loses to the file.
+    fn overridden(&self, base: &Base, option: &str) -> Option<String> {
+        let path = path_of(option);
+        let variable = self.environment.layer.settings.find_value(option).ok();
+        // Tables are merged.
+        let winner = variable.as_ref().or_else(|| self.in_file(option)).filter(|value| value.as_dict().is_none())?;
+        // Equal numbers from different sources may have different types.
+        let differs = |value: &Value| serde_json::to_value(value).ok() != serde_json::to_value(winner).ok();
+        let loser = if self.in_file(option).is_some_and(differs) {
+            describe(&Origin::File(self.file.as_ref()?.locate(&path)), option)
+        } else {
+            base.layer.settings.find_value(option).ok().filter(differs).and(base.describe(option))?
+        };
+        Some(match self.retained.as_ref().filter(|_| option == DATA) {
+            Some(data) => format!(
+                "{loser} has no effect, because the node's data is in {}. Stop the node, and move the contents of that \
+                 directory to the configured one before the container's volume is removed",
+                data.display()
+            ),
+            None => format!("{loser} is overridden by {}", self.origin(&path)?),
+        })
     }
 
     /// Whether any of the layers sets an option.
     pub(crate) fn sets(&self, option: &str) -> bool {
-        let path: Vec<String> = option.split('.').map(str::to_owned).collect();
+        let path = path_of(option);
         self.is_in_file(&path) || self.environment.layer.sets(&path) || self.command_line.sets(&path)
     }
 
@@ -118,7 +194,8 @@ impl Layers {
 
     /// The defaults with all layers applied, not yet validated.
     pub(crate) fn merged(&self, base: &Base) -> Figment {
-        let mut figment = Figment::from(Serialized::defaults(Config::default())).merge(&base.layer);
+        let mut figment =
+            Figment::from(Serialized::defaults(Config::default())).merge(&self.environment.defaults).merge(&base.layer);
         if let Some(file) = &self.file {
             figment = figment.merge(Serialized::defaults(file.values()));
         }
@@ -132,7 +209,7 @@ impl Layers {
         let config = config.map(|mut config| {
             if let Some(file) = &self.file {
                 let here = |key: &str| {
-                    let path: Vec<String> = key.split('.').map(str::to_owned).collect();
+                    let path = path_of(key);
                     file.sets(&path) && !self.environment.layer.sets(&path) && !self.command_line.sets(&path)
                 };
                 beside(file.path(), &mut config, here);
@@ -142,6 +219,10 @@ impl Layers {
             let mut origins = Origins::default();
             if let Ok(value) = Value::serialize(&config) {
                 self.trace(base, &mut Vec::new(), &value, &mut origins);
+            }
+            for (option, _) in options() {
+                origins.overridden.extend(self.overridden(base, &option));
+                origins.sources.extend(self.source(base, &option).map(|source| (option, source)));
             }
             config.origins = origins;
             config
@@ -197,6 +278,18 @@ impl Layers {
         base.blame(&problem).unwrap_or_else(|| {
             (self.file.as_ref().map_or(Origin::Default, |file| Origin::File(file.locate(&problem.path))), problem)
         })
+    }
+}
+
+fn path_of(option: &str) -> Vec<String> {
+    option.split('.').map(str::to_owned).collect()
+}
+
+/// Names a setting. A variable needs no key.
+fn describe(origin: &Origin, key: &str) -> String {
+    match origin {
+        Origin::Environment(variable) => variable.clone(),
+        _ => format!("{key} ({origin})"),
     }
 }
 
@@ -371,17 +464,23 @@ fn defaults_at(key: &str) -> Option<Value> {
 /// The settings that come from environment variables.
 struct Environment {
     layer: Layer,
+    /// See [`IMAGE_DEFAULT`].
+    defaults: Layer,
 }
 
 impl Environment {
     fn new(variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         let mut layer = Layer::default();
+        let mut defaults = Layer::default();
         let mut wrong = Vec::new();
         let known = options();
         for (variable, value) in variables {
             let Some(name) = variable.strip_prefix(PREFIX) else { continue };
             if name.contains("__") {
-                layer.set(&Self::key(name), &value);
+                match name.strip_prefix(IMAGE_DEFAULT) {
+                    Some(name) => defaults.set(&Self::key(name), &value),
+                    None => layer.set(&Self::key(name), &value),
+                }
             } else if let Some((option, _)) =
                 // Other variables with this prefix are ignored, as Kubernetes sets some for every
                 // service of that name. But one that nearly names an option is a mistake.
@@ -389,12 +488,12 @@ impl Environment {
                     .iter()
                     .find(|(option, _)| option.replace(['.', '-'], "_").eq_ignore_ascii_case(name))
             {
-                let path: Vec<String> = option.split('.').map(str::to_owned).collect();
+                let path = path_of(option);
                 let reason = format!("not a setting, expected {}", Self::variable(&path));
                 wrong.push((Origin::Environment(variable.clone()), Problem { path, reason }));
             }
         }
-        if wrong.is_empty() { Ok(Self { layer }) } else { Err(ConfigError::Invalid(wrong)) }
+        if wrong.is_empty() { Ok(Self { layer, defaults }) } else { Err(ConfigError::Invalid(wrong)) }
     }
 
     fn key(name: &str) -> String {

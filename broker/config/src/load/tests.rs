@@ -158,6 +158,14 @@ fn errors_name_the_location_the_key_and_the_expected_value() {
 }
 
 #[test]
+fn founders_need_seeds_and_distinct_names() {
+    let found = complaint("[cluster]\nfounders = ['a']\n", &[], &[]);
+    assert!(found.contains("cluster.founders: cluster.seeds is empty"), "{found}");
+    let found = complaint("[cluster]\nseeds = ['a:7200']\nfounders = ['a', 'a']\n", &[], &[]);
+    assert!(found.contains("cluster.founders: expected distinct node names"), "{found}");
+}
+
+#[test]
 fn all_errors_are_reported_together() {
     let text = "[amqp]\nheartbeat = \"6x\"\nframe-max = 12\nchanel-max = 1\n[cluster]\nseeds = 5\nexpected-size = 3\n";
     let found = complaint(text, &[("WARREN_AMQP__CHANNEL_MAX", "none")], &[]);
@@ -225,4 +233,42 @@ fn the_sample_file_holds_every_option_with_its_default() {
 
 fn plain(value: &Value) -> serde_json::Value {
     serde_json::to_value(value).unwrap()
+}
+
+#[test]
+fn a_file_overrides_the_image_and_its_defeat_by_a_variable_is_reported() {
+    let file = file("[amqp]\nheartbeat = \"5s\"\nchannel-max = 7\nmax-connections = 3\n");
+    let variables = pairs(&[
+        ("WARREN_DEFAULT_AMQP__HEARTBEAT", "9s"),
+        ("WARREN_DEFAULT_NODE__NAME", "image"),
+        ("WARREN_AMQP__CHANNEL_MAX", "8"),
+        ("WARREN_AMQP__MAX_CONNECTIONS", "3"),
+    ]);
+    let config = load(Some(file.path()), variables, &[]).unwrap();
+    assert_eq!(config.amqp.heartbeat, Period::secs(5));
+    assert_eq!(config.node.name, "image");
+    let [report] = &config.origins.overridden[..] else { panic!("{:?}", config.origins.overridden) };
+    assert!(report.starts_with("amqp.channel-max (") && report.ends_with("WARREN_AMQP__CHANNEL_MAX"), "{report}");
+}
+
+#[test]
+fn a_node_stays_in_the_directory_of_the_image_until_its_data_is_moved() {
+    let root = tempfile::tempdir().unwrap();
+    let [file, old, new] = ["warren.toml", "old", "new"].map(|name| root.path().join(name));
+    std::fs::write(&file, "node.data = \"new\"").unwrap();
+    let start = || load(Some(&file), pairs(&[("WARREN_DEFAULT_NODE__DATA", old.to_str().unwrap())]), &[]);
+    assert_eq!(start().unwrap().node.data, new);
+
+    std::fs::create_dir_all(old.join("db/CURRENT")).unwrap();
+    assert_eq!(start().unwrap().node.data, old);
+    assert!(start().unwrap().origins.overridden[0].contains("move the contents"));
+
+    std::os::unix::fs::symlink(&old, &new).unwrap();
+    assert!(start().unwrap().origins.overridden.is_empty());
+    std::fs::remove_file(&new).unwrap();
+
+    std::fs::create_dir_all(new.join("db/CURRENT")).unwrap();
+    assert!(start().unwrap_err().to_string().contains("set WARREN_NODE__DATA"));
+    std::fs::remove_dir_all(&old).unwrap();
+    assert_eq!(start().unwrap().node.data, new);
 }

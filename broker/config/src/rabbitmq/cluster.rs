@@ -95,6 +95,7 @@ fn single(t: &mut Translation<'_>, interface: Option<IpAddr>, cookie: Option<Ent
         Ok(()) => None,
         Err(NoSecret { cookie, reason }) => {
             if let Some(cookie) = cookie {
+                t.joining.has_weak_cookie = true;
                 t.warn(&cookie, format!("join_cluster will fail to and from this node: {reason}"));
             }
             Some(reason)

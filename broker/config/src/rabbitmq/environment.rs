@@ -129,6 +129,19 @@ impl Environment {
         changed
     }
 
+    /// This environment with further arguments for Erlang, as `rabbitmq-server` accepts them on its command line.
+    #[must_use]
+    pub fn with_arguments(&self, arguments: &[String]) -> Self {
+        const VARIABLE: &str = "SERVER_START_ARGS";
+        // Other words would count as values of the preceding flag.
+        let flags = arguments.chunk_by(|_, next| !next.starts_with(['-', '+']));
+        let flags = flags.filter(|words| words[0].starts_with(['-', '+']) && !words[0].starts_with("--"));
+        flags.fold(self.clone(), |environment, words| {
+            let before = environment.get(VARIABLE).unwrap_or_default();
+            environment.with(VARIABLE, format!("{before} {}", words.join(" ")))
+        })
+    }
+
     /// This file in the configuration directory, whatever the variables name.
     pub(super) fn default_file(&self, name: &str) -> PathBuf {
         self.directory.join(name)
@@ -169,6 +182,12 @@ impl Environment {
 
     pub(super) fn process(&self) -> impl Iterator<Item = (String, String)> + use<> {
         self.process.clone().into_iter()
+    }
+
+    /// Whether the hostname is a container's ID or a pod's name, which may change with every replacement.
+    pub(super) fn has_generated_hostname(&self) -> bool {
+        let is_container_id = self.hostname.len() == 12 && self.hostname.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_container_id || self.raw("KUBERNETES_SERVICE_HOST").is_some()
     }
 
     fn short_hostname(&self) -> &str {

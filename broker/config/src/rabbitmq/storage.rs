@@ -1,70 +1,61 @@
 //! The node's name and data directory below /var/lib/rabbitmq.
 
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use super::translation::Translation;
 use super::{Environment, Note, cluster};
 use crate::Config;
+use crate::data_directory::{self, StorageError, entries, rabbitmq_entries};
 
 /// The file in a data directory that holds the name of its node.
 const NAME_FILE: &str = "node-name";
 /// The file in a data directory whose node has been started with Bitnami's conventions in effect.
 const BITNAMI_FILE: &str = "reads-bitnami";
-/// Entries that only a data directory of RabbitMQ has.
-const RABBITMQ_FILES: [&str; 5] = ["msg_stores", "schema.DAT", "quorum", "coordination", "cluster_nodes.config"];
+/// The file in a data directory that holds the name which the hostname implied at the last start.
+const STARTED_AS_FILE: &str = "started-as";
 
-/// Why a data directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum StorageError {
-    /// RabbitMQ has written to it.
-    #[error(
-        "{} contains RabbitMQ's data, which Warren cannot read. Start Warren on an empty volume or directory \
-         (RABBITMQ_MNESIA_BASE or node.data), and move the definitions and messages from the running RabbitMQ with \
-         `warren migrate`",
-        .0.display()
-    )]
-    RabbitMq(PathBuf),
-    /// It is not writable.
-    #[error("cannot write {}: {error}", path.display())]
-    Unwritable {
-        /// The file or directory.
-        path: PathBuf,
-        /// The cause.
-        error: io::Error,
-    },
-}
-
-/// Checks that RabbitMQ has not written to a directory.
+/// Checks the data that a node would find on its volume, and changes nothing. `environment` must be the
+/// [one in effect](super::Loaded::environment).
 ///
 /// # Errors
-/// [`StorageError::RabbitMq`]
-pub fn check(directory: &Path) -> Result<(), StorageError> {
-    let is_foreign = RABBITMQ_FILES.iter().any(|name| directory.join(name).exists());
-    if is_foreign { Err(StorageError::RabbitMq(directory.to_owned())) } else { Ok(()) }
+/// The directory has RabbitMQ's data or another running node, or the node would start empty beside RabbitMQ's data.
+pub fn check(environment: &Environment, config: &Config) -> Result<(), StorageError> {
+    let data = &config.node.data;
+    let base = environment.mnesia_base();
+    // RabbitMQ's directory may have the name of the previous container.
+    if data.parent() == Some(&base) && (recorded_name(data).is_none() || !rabbitmq_entries(data).is_empty()) {
+        data_directory::refuse_rabbitmq(&entries(&base))?;
+    }
+    if is_used_by_other_host(environment, data) {
+        return Err(StorageError::InUse(data.clone()));
+    }
+    data_directory::check_contents(data)
 }
 
 /// Creates the data directory and records the node's name in it, for a later start under another hostname.
-/// `environment` must be the [one in effect](super::Loaded::environment).
 ///
 /// # Errors
-/// The directory is not writable, or the node would start empty on a volume with RabbitMQ's data.
+/// The [`check`] fails, or the directory is not writable.
 pub fn prepare(environment: &Environment, config: &Config) -> Result<(), StorageError> {
-    let (data, base) = (&config.node.data, environment.mnesia_base());
-    check(data)?;
-    let is_new = recorded_name(data).is_none();
-    if is_new {
-        // RabbitMQ's directory has the name of the previous container.
-        if data.parent() == Some(&base) {
-            subdirectories(&base).iter().try_for_each(|directory| check(directory))?;
-        }
-        std::fs::create_dir_all(data).map_err(|error| StorageError::Unwritable { path: data.clone(), error })?;
-    }
-    // The name comes last, because a directory with only a name counts as one of an earlier release.
+    let data = &config.node.data;
+    check(environment, config)?;
+    data_directory::check_access(data)?;
+    data_directory::create(data).map_err(|error| StorageError::Unwritable { path: data.clone(), error })?;
+    // The name comes afterwards, because a directory with only a name counts as one of an earlier release.
     if environment.reads_bitnami && !has_read_bitnami(data) {
         write(data.join(BITNAMI_FILE), "")?;
     }
-    if is_new { write(data.join(NAME_FILE), &config.node.name) } else { Ok(()) }
+    if recorded_name(data).is_none() {
+        write(data.join(NAME_FILE), &config.node.name)?;
+    }
+    let name = environment.node_name();
+    if recorded_name(data).as_ref() == Some(&config.node.name) && started_as(data).as_ref() != Some(&name) {
+        // A full disk must not prevent the start.
+        let _ = write(data.join(STARTED_AS_FILE), &name);
+    }
+    Ok(())
 }
 
 fn write(path: PathBuf, text: &str) -> Result<(), StorageError> {
@@ -77,8 +68,32 @@ pub(super) fn has_read_bitnami(directory: &Path) -> bool {
     directory.join(BITNAMI_FILE).exists()
 }
 
-pub(super) fn subdirectories(directory: &Path) -> Vec<PathBuf> {
-    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+fn started_as(directory: &Path) -> Option<String> {
+    std::fs::read_to_string(directory.join(STARTED_AS_FILE)).ok().filter(|name| !name.is_empty())
+}
+
+/// Whether a node with another hostname runs in a directory. Testing the store's lock would release it in a process
+/// that holds it, so this tests the control socket.
+fn is_used_by_other_host(environment: &Environment, directory: &Path) -> bool {
+    let user = started_as(directory).or_else(|| recorded_name(directory));
+    user.is_some_and(|user| {
+        user != environment.node_name() && UnixStream::connect(environment.control_socket(&user)).is_ok()
+    })
+}
+
+/// Whether the node of a directory has peers, which know it by its hostname.
+fn has_peers(directory: &Path) -> bool {
+    let record = std::fs::read(directory.join("cluster.json")).unwrap_or_default();
+    let record: serde_json::Value = serde_json::from_slice(&record).unwrap_or_default();
+    record["joined"].is_string() || record["members"].as_array().is_some_and(|members| !members.is_empty())
+}
+
+/// Whether a node's directory may have been this node's under another hostname.
+fn is_adoptable(environment: &Environment, directory: &Path) -> bool {
+    // Earlier releases did not record an adoption, so a member without the file may be this node.
+    let is_other_member = started_as(directory).is_some() && has_peers(directory);
+    // The successor of a container may start before the container has stopped, and must then not start empty.
+    environment.has_generated_hostname() || !(is_other_member || is_used_by_other_host(environment, directory))
 }
 
 pub(super) fn recorded_name(directory: &Path) -> Option<String> {
@@ -105,6 +120,10 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         t.set_default("node.name", previous);
         t.set_default("node.data", directory);
     }
+    for unused in entries(&base).iter().filter(|directory| !rabbitmq_entries(directory).is_empty()) {
+        t.notes
+            .push(Note::Warning(format!("{} contains RabbitMQ's data, which Warren does not serve", unused.display())));
+    }
 }
 
 /// The directory and name that this node had under another hostname. The nodes of a cluster may share a volume, so
@@ -121,16 +140,25 @@ fn previous_node(t: &mut Translation<'_>, name: &str, own: &Path) -> Option<(Pat
     if environment.get("MNESIA_DIR").is_some() || t.is_overridden("node.data") || cluster::is_configured(t) {
         return None;
     }
-    let directories = subdirectories(&environment.mnesia_base()).into_iter();
+    let directories = entries(&environment.mnesia_base()).into_iter();
     let mut found: Vec<_> = directories.filter_map(|path| recorded_name(&path).map(|name| (path, name))).collect();
     found.retain(|(_, other)| other.split('@').next() == name.split('@').next());
-    if found.len() > 1 {
-        let names: Vec<&str> = found.iter().map(|(_, name)| name.as_str()).collect();
-        t.notes.push(Note::Warning(format!(
-            "starting empty as {name}; to use the data of {}, set RABBITMQ_NODENAME",
-            names.join(" or ")
-        )));
-        return None;
+    // A directory with another name than its node's is a copy, or was moved aside.
+    let originals: Vec<_> = found.iter().filter(|(path, other)| path.ends_with(other)).collect();
+    if let Some(&adopted) = originals.iter().find(|(path, _)| started_as(path).as_deref() == Some(name)) {
+        return Some(adopted.clone());
     }
-    found.pop()
+    if let [only] = originals[..]
+        && is_adoptable(environment, &only.0)
+    {
+        return Some(only.clone());
+    }
+    if !found.is_empty() {
+        let others: Vec<String> = found.iter().map(|(path, other)| format!("{other} in {}", path.display())).collect();
+        t.notes.push(Note::Warning(format!(
+            "starting empty as {name}; to use the data of {}, set RABBITMQ_NODENAME and RABBITMQ_MNESIA_DIR",
+            others.join(" or ")
+        )));
+    }
+    None
 }

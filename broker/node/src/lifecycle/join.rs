@@ -18,7 +18,7 @@ use warren_store::{Database, DirectoryLock, LogStore, StoreError, StoredQueue};
 use warren_trust::Trust;
 
 use super::record::{FILE, Record};
-use super::{LifecycleError, configure, ports, reset};
+use super::{LifecycleError, configure, ports, refused_join, reset};
 use crate::settings;
 
 /// How long the other node may take to start. Scripts often start all nodes at the same time.
@@ -65,6 +65,7 @@ pub(super) async fn run(mut config: Config, other: &str, lock: &DirectoryLock) -
     let data = config.node.data.clone();
     reset::finish_erasing(&data, lock)?;
     let (before, _ports) = (Record::read(&data)?, configure(&mut config).await?);
+    refused_join::note(&config, other)?;
     let database = reset::open(&config)?;
     let found = check(&config, other, &database, lock).await;
     reset::close(database, lock).await?;

@@ -5,11 +5,13 @@
 //!
 //! - `stopped.rs`: the stopped process; `reset.rs` and `join.rs`: its operations
 //! - `record.rs`: the cluster's names and addresses, which are stored with the data
+//! - `refused_join.rs`: keeps a node that could not join from serving alone
 //! - `ports.rs`: the ports of a node without peer discovery
 
 mod join;
 mod ports;
 mod record;
+mod refused_join;
 mod reset;
 mod stopped;
 
@@ -83,6 +85,13 @@ pub(crate) async fn run(
     on_serving: Box<dyn FnOnce()>,
     signal: Boxed<()>,
 ) -> Result<Next, NodeError> {
+    match refused_join::check(&config) {
+        Err(LifecycleError::Refused(reason)) => {
+            tracing::error!("{reason}");
+            return Ok(Next::Stop);
+        }
+        checked => checked?,
+    }
     let (operations, mut requests) = mpsc::channel(1);
     // Declared first, so that the socket disappears last: `rabbitmqctl shutdown` waits for that.
     let path = config.control.socket.as_deref();
@@ -128,6 +137,8 @@ pub(crate) async fn run(
                 Ok(Operated::Done)
             }
             Operation::StartApp => Ok(Operated::Unchanged),
+            // The join itself is refused, after the command has stopped the broker.
+            Operation::CheckJoin(_) if own.cluster.joining.has_weak_cookie => Ok(Operated::Done),
             Operation::CheckJoin(other) => {
                 let config = own.clone();
                 checks.spawn(warren_tasks::isolated(async move {

@@ -23,7 +23,7 @@ const LEAVING: &str = "reset.leaving";
 /// The data is being deleted. The marker holds the new [`Record`], and becomes its file afterwards.
 const ERASING: &str = "reset.erasing";
 /// The node's files apart from the store's. The file with the node's name stays.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "incidents.json",
     "incidents.new",
     "maintenance",
@@ -32,6 +32,7 @@ const FILES: [&str; 9] = [
     "restorable.part",
     "scrub.json",
     "scrub.part",
+    super::refused_join::FILE,
     LEAVING,
 ];
 /// How long a node waits for a majority that confirms its removal.

@@ -10,7 +10,7 @@ use warren_http_client::model::{Operated, Operation};
 use warren_http_server::OperationRequest;
 use warren_store::DirectoryLock;
 
-use super::{LifecycleError, Next, join, open_socket, refusal, reset};
+use super::{LifecycleError, Next, join, open_socket, refusal, refused_join, reset};
 use crate::{Boxed, NodeError, control_port};
 
 /// The settings of a stopped process. They are those of the broker's last run, because the configuration may be
@@ -64,7 +64,9 @@ pub async fn hold(
             let (command, result) = match &operation {
                 Operation::Stop => ("stop", Ok(Operated::Done)),
                 Operation::StopApp => ("stop_app", Ok(Operated::Unchanged)),
-                Operation::StartApp => ("start_app", current().map(|_| Operated::Done)),
+                Operation::StartApp => {
+                    ("start_app", current().and_then(|config| refused_join::check(&config)).map(|()| Operated::Done))
+                }
                 Operation::Reset => ("reset", async { reset::leave(&current()?, &lock).await }.await),
                 Operation::ForceReset => ("force_reset", reset::force(&stopped.data, &lock)),
                 Operation::CheckJoin(other) => {

@@ -64,6 +64,9 @@ pub trait Control: Send + Sync {
     /// Whether the node cannot serve until an orchestrator starts more nodes.
     fn awaits_peers(&self) -> bool;
 
+    /// Descriptions of the node's settings that have no effect.
+    fn ignored_settings(&self) -> Vec<String>;
+
     /// Whether the node has not finished its start.
     fn is_starting(&self) -> bool;
 

@@ -90,6 +90,9 @@ pub struct ClusterView {
     /// Descriptions of the policies that need more nodes than the cluster has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsatisfiable_policies: Vec<String>,
+    /// Descriptions of the answering node's settings that have no effect. Only administrators get them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored_settings: Vec<String>,
 }
 
 /// One node of the cluster.

@@ -5,10 +5,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::super::sources::matching;
-use super::super::storage::{recorded_name, subdirectories};
+use super::super::storage::recorded_name;
 use super::super::translation::{Entry, Translation};
 use super::super::{Environment, Note};
 use super::{port, read, variable};
+use crate::data_directory::entries;
 use crate::error::Origin;
 use crate::{Place, Secret, SourceError};
 
@@ -39,7 +40,7 @@ const FILES: [(&str, &str); 5] = [
 /// Whether anything is mounted at the paths of Bitnami's image.
 pub(super) fn is_present(environment: &Environment) -> bool {
     // Warren's image has the directory of plugins, because Bitnami's chart copies it.
-    let installed = subdirectories(&environment.system_path("opt/bitnami/rabbitmq"));
+    let installed = entries(&environment.system_path("opt/bitnami/rabbitmq"));
     installed.iter().any(|path| !path.ends_with("plugins") || is_mount_point(path))
         || environment.system_path("bitnami/rabbitmq").is_dir()
         || is_mount_point(&environment.system_path("bitnami"))
@@ -60,7 +61,7 @@ fn volume(environment: &Environment) -> Option<PathBuf> {
 
 /// The names of the nodes that have data below a directory.
 fn nodes_in(base: &Path) -> Vec<String> {
-    subdirectories(base).iter().filter_map(|directory| recorded_name(directory)).collect()
+    entries(base).iter().filter_map(|directory| recorded_name(directory)).collect()
 }
 
 /// The values of RabbitMQ's variables that follow from Bitnami's variables and directories. Unreadable files are

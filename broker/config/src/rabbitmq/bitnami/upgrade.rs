@@ -9,8 +9,9 @@ use std::fs::File;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
-use super::super::storage::{has_read_bitnami, recorded_name, subdirectories};
+use super::super::storage::{has_read_bitnami, recorded_name};
 use super::super::{Environment, Loaded, Note};
+use crate::data_directory::entries;
 use crate::{Config, ConfigError};
 
 /// The variables that release 0.3.0 refused, besides `MANAGEMENT_SSL_*`.
@@ -31,7 +32,7 @@ pub(in crate::rabbitmq) fn environment(
         Err(error) => Some(error.to_string()),
     };
     let is_upgraded = || {
-        let all = plain.path("MNESIA_DIR").map_or_else(|| subdirectories(&plain.mnesia_base()), |own| vec![own]);
+        let all = plain.path("MNESIA_DIR").map_or_else(|| entries(&plain.mnesia_base()), |own| vec![own]);
         all.iter().any(|it| is_earlier(it)) && !all.iter().any(|it| has_read_bitnami(it))
     };
     if obstacle.is_none() || has_refused_variable(&plain) || !is_upgraded() {

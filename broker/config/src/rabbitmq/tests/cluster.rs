@@ -1,7 +1,8 @@
 //! Peer discovery, the cookie and the data directory.
 
-use super::super::storage::{StorageError, prepare};
+use super::super::storage::prepare;
 use super::*;
+use crate::data_directory::StorageError;
 
 pub(super) const COOKIE: &str = "5f0c7e1ab94d2386c1e0b7a9d4f3682e";
 const CLASSIC: &str = "cluster_formation.classic_config.nodes";

@@ -4,24 +4,50 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 static IS_STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
-static IS_RESTARTING: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+/// Whether a signal ends the process immediately, because no node runs that could stop in order.
+static EXITS_ON_SIGNAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+static FLUSH_LOG: OnceLock<fn()> = OnceLock::new();
 
-/// Makes SIGTERM and SIGINT take precedence over a restart. The new program would not know of them.
+/// Makes SIGTERM and SIGINT end the process until [`defer_signals`], and again during a restart. Their default action is
+/// not enough, because the kernel never applies it to a container's first process.
 ///
 /// # Errors
 /// A signal handler cannot be installed.
 pub fn watch_signals() -> io::Result<()> {
     for signal in [SIGTERM, SIGINT] {
         flag::register(signal, Arc::clone(&IS_STOP_REQUESTED))?;
-        flag::register_conditional_default(signal, Arc::clone(&IS_RESTARTING))?;
+        flag::register_conditional_shutdown(signal, 0, Arc::clone(&EXITS_ON_SIGNAL))?;
     }
-    Ok(())
+    // It reloads the policy file, and must not end a node that has none.
+    flag::register(SIGHUP, Arc::default()).map(drop)
+}
+
+/// Leaves SIGTERM and SIGINT to the caller, which must already listen for them.
+pub fn defer_signals() {
+    EXITS_ON_SIGNAL.store(false, Ordering::SeqCst);
+}
+
+/// Sets the function that writes the log's buffered lines before a restart or an [`abort`].
+pub fn set_log_flush(flush: fn()) {
+    FLUSH_LOG.get_or_init(|| flush);
+}
+
+fn flush_log() {
+    if let Some(flush) = FLUSH_LOG.get() {
+        flush();
+    }
+}
+
+/// Aborts the process without losing the log's last lines.
+pub fn abort() -> ! {
+    flush_log();
+    std::process::abort()
 }
 
 /// Whether the process has received SIGTERM or SIGINT since [`watch_signals`].
@@ -40,8 +66,9 @@ pub fn in_place() -> io::Error {
 /// Like [`in_place`], and lets `adjust` change the new program's environment.
 #[must_use]
 pub fn in_place_with(adjust: impl FnOnce(&mut Command)) -> io::Error {
+    flush_log();
     // From here on, a signal terminates the process, so none can slip between the check and the `exec`.
-    IS_RESTARTING.store(true, Ordering::SeqCst);
+    EXITS_ON_SIGNAL.store(true, Ordering::SeqCst);
     if is_stop_requested() {
         return io::Error::other("the node was asked to stop");
     }

@@ -163,6 +163,7 @@ function findings(view, unwell, broken, site) {
         : 'Replicas normally synchronize automatically. Open a queue to see whether action is needed.',
     ]);
   }
+  for (const setting of view.ignored_settings ?? []) warn('A setting has no effect', setting);
   for (const shortage of view.unsatisfiable_policies ?? [])
     warn(h('a', { href: to(['policies']) }, 'A policy cannot be satisfied'), shortage);
   for (const [cause, queues] of Object.entries(unwell.backed_up ?? {})) {

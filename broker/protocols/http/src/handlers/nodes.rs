@@ -70,6 +70,7 @@ fn view(api: &Api) -> ClusterView {
         unowned_links: Vec::new(),
         mode_conflicts: Vec::new(),
         unsatisfiable_policies: Vec::new(),
+        ignored_settings: Vec::new(),
     }
 }
 
@@ -101,6 +102,7 @@ fn row(node: &NodeRow, responses: &Reports) -> Value {
                 "os_pid": report.process.to_string(), "uptime": report.uptime * 1_000, "processors": report.processors,
                 "run_queue": 0, "fd_total": report.most[0], "sockets_total": report.most[1],
                 "mem_limit": resources.memory_limit, "disk_free_limit": resources.disk_free_limit,
+                "memory_budget": report.memory_budget,
                 "mem_calculation_strategy": "rss", "net_ticktime": 60, "proc_total": 1_048_576,
                 "enabled_plugins": ["rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_shovel", "rabbitmq_federation"],
                 "applications": [{"name": "warren", "description": "Warren", "version": env!("CARGO_PKG_VERSION")}],
@@ -163,7 +165,9 @@ pub(crate) async fn list(user: User, api: Api, headers: HeaderMap, uri: Uri, lis
                 .take(MAX_CONFLICTS)
                 .collect()
         };
-        let view = ClusterView { unowned_links, mode_conflicts, unsatisfiable_policies, ..view(&api) };
+        let ignored_settings = if user.is_administrator() { api.control.ignored_settings() } else { Vec::new() };
+        let view =
+            ClusterView { unowned_links, mode_conflicts, unsatisfiable_policies, ignored_settings, ..view(&api) };
         return Ok(axum::Json(view).into_response());
     }
     user.require(Tag::Monitoring)?;

@@ -43,6 +43,10 @@ impl Control for Empty {
         false
     }
 
+    fn ignored_settings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn is_starting(&self) -> bool {
         false
     }
