@@ -97,7 +97,7 @@ class Amqp091(Client):
         self.write(b"AMQP\0\0\x09\x01")
         self.receive()
         self.call(spec.Connection.StartOk({}, response="\0guest\0guest"), 0)
-        self.send(spec.Connection.TuneOk(1, 131072, 0), 0)
+        self.send(spec.Connection.TuneOk(16, 131072, 0), 0)
         self.call(spec.Connection.Open(), 0)
         self.call(spec.Channel.Open())
         self.call(spec.Confirm.Select())

@@ -86,9 +86,10 @@ class LimitedCluster(Cluster):
         """Records the peaks, and fails if a node has exited or exceeded the limit."""
         for node, process in self.running.items():
             assert process.poll() is None, f"{node.name} has exited with status {process.returncode}"
-            if found := re.search(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{process.pid}/status").read_text()):
-                self.peaks[node] = max(self.peaks[node], int(found[1]) << 10)
-            # The kernel does not charge a group for pages of the program that another process has loaded.
+            status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
+            if found := re.search(r"(?s)VmHWM:\s*(\d+).*RssFile:\s*(\d+)", status):
+                # The kernel can evict the pages of the program, so they do not count.
+                self.peaks[node] = max(self.peaks[node], (int(found[1]) - int(found[2])) << 10)
             assert node in self.groups or self.peaks[node] <= self.limit, f"{node.name} has used {self.peaks[node] // MIB} MiB"
 
     def step(self, what: str, work):

@@ -46,10 +46,10 @@ def drain(cluster: LimitedCluster, queues: list[str], numbers: Sequence[int], si
     cluster.step("receive all confirmed messages", lambda: [it.result() for it in consumers])
 
 
-def shovel(cluster: LimitedCluster, source: str, target: str, protocol: str = "amqp091") -> None:
+def shovel(cluster: LimitedCluster, source: str, target: str, protocol: str = "amqp091", options: dict | None = None) -> None:
     value = {"src-protocol": protocol, "src-uri": "amqp://", "dest-uri": "amqp://", "dest-queue": target}
     value |= {"src-queue": source} if protocol == "amqp091" else {"src-address": f"/queues/{source}"}
-    cluster.nodes[0].put(f"/api/parameters/shovel/%2F/{source}", {"value": value})
+    cluster.nodes[0].put(f"/api/parameters/shovel/%2F/{source}", {"value": value | (options or {})})
 
 
 class Publishers:

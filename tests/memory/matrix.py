@@ -12,6 +12,7 @@ from tests.memory import clients
 from tests.memory.clients import PREFETCH
 from tests.memory.limited import MIB, LimitedCluster
 from tests.memory.loads import STREAM, Publishers, declare, drain, names, publish, shovel
+from tests.support.cluster import Cluster
 
 SCALE = float(os.environ.get("SCALE", "1"))
 SIZE = int(os.environ.get("SIZE", "2000000"))
@@ -89,6 +90,26 @@ class Matrix(unittest.TestCase):
             with failover(cluster, ["full", *queues]):
                 self.await_length(cluster, "full", count)
             drain(cluster, ["full"], range(count), SIZE)
+
+    def test_blocked_broker(self):
+        """Shovels lead to a broker that has stopped reading because of an alarm."""
+        queues = names("source", scaled(100))
+        size = 3 * SIZE
+        with LimitedCluster(nodes=1, limit=LIMIT) as cluster, Cluster("alarms.memory-high-watermark=1MiB", nodes=1) as other:
+            remote = other.nodes[0]
+            declare(cluster, ["healthy", "open", *queues])
+            publish(cluster, "", ["healthy", *queues], range(2), size)
+            for queue in queues:
+                remote.declare(queue)
+                shovel(cluster, queue, queue, options={"dest-uri": remote.uri})
+            cluster.until("blocked", lambda: "low on memory" in cluster.nodes[0].text("/api/shovels"))
+            shovel(cluster, "healthy", "open")
+            drain(cluster, ["open"], range(2), size)
+            remote.kill()
+            other.run(remote, WARREN_ALARMS__MEMORY_HIGH_WATERMARK="40%")
+            cluster.until("the destination serves", lambda: remote.status("GET", "/health") == 200)
+            with clients.Amqp091(remote.port) as client:
+                cluster.step("receive at the destination", lambda: client.drain(queues, range(2), size))
 
     def test_clients_amqp091(self):
         self.crowd(clients.Amqp091)

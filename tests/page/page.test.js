@@ -393,6 +393,7 @@ test('users, limits, several queues at once, moves, definitions and a drain', as
   await page.keyboard.press('Escape');
 
   await view(page, base(), 'node/node-2');
+  await page.getByRole('region', { name: 'Memory budget' }).getByText('publishes').waitFor();
   await button('Drain…').click();
   await dialog().getByRole('button', { name: 'Drain node' }).click();
   await page.getByRole('heading', { name: 'Drained: the node can be stopped' }).waitFor();

@@ -125,11 +125,14 @@ pub(super) fn alarms(resources: &Resources) -> Vec<String> {
         .collect()
 }
 
-/// This process's resident memory in bytes.
+/// This process's resident memory in bytes, without mapped files. The kernel can evict those, and the program alone can
+/// exceed the watermark of a small node.
 fn resident() -> Option<u64> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = pages.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
+    let mut fields = pages.split_ascii_whitespace().skip(1);
+    let resident: u64 = fields.next()?.parse().ok()?;
+    let mapped: u64 = fields.next()?.parse().ok()?;
+    Some(resident.saturating_sub(mapped) * rustix::param::page_size() as u64)
 }
 
 /// The memory available to a process in bytes: the machine's, or less if a control group limits it.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
-use warren_config::Period;
+use warren_config::{Period, Size};
 use warren_drill::chaos::{Chaos, Outcome, Schedule, Topology, Workload};
 use warren_local_cluster::{Interrupts, process};
 
@@ -48,6 +48,9 @@ pub(super) struct Args {
     /// The maximum number of further runs to shorten a failing schedule.
     #[arg(long, value_name = "N", default_value_t = 8)]
     shrink: usize,
+    /// The resident memory that no node may exceed. Runs with --upgrade-from have no limit.
+    #[arg(long, value_name = "SIZE", default_value = "512MiB", conflicts_with = "upgrade_from")]
+    memory_limit: Size,
     /// Timeout for the cluster to recover.
     #[arg(long, value_name = "TIME", default_value = "90s")]
     patience: Period,
@@ -88,6 +91,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         upgrade_from: args.upgrade_from.as_ref().map(find).transpose()?,
         timeout: args.patience.get(),
         shrink_runs: args.shrink,
+        memory_limit: args.upgrade_from.is_none().then(|| args.memory_limit.get()),
         runtime: runtime.handle().clone(),
         interrupts: Interrupts::watch().map_err(CliError::signals)?,
         say: output::complain,

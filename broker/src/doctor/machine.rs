@@ -3,6 +3,7 @@
 use procfs::process::{LimitValue, Process};
 use warren_broker::process::descriptors::{self, Shares};
 use warren_config::{Config, Share};
+use warren_node::OversizedLimit;
 use warren_replication::plural;
 
 use super::Finding;
@@ -15,7 +16,10 @@ const MIN_MEMORY: u64 = 256 << 20;
 
 /// Uses the limits of the node's `process` if it is running.
 pub(super) fn check(config: &Config, process: Option<i32>) -> Vec<Finding> {
-    vec![files(config, process), memory(config, process)]
+    let total = warren_node::memory(&process.map_or_else(|| "self".to_owned(), |process| process.to_string()));
+    let mut findings = vec![files(config, process), memory(config, total)];
+    findings.extend(total.into_iter().flat_map(|total| size_limits(config, total)));
+    findings
 }
 
 fn files(config: &Config, process: Option<i32>) -> Finding {
@@ -50,9 +54,16 @@ fn enough(clients: usize) -> usize {
     limit
 }
 
-fn memory(config: &Config, process: Option<i32>) -> Finding {
-    let process = process.map_or_else(|| "self".to_owned(), |process| process.to_string());
-    let Some(all) = warren_node::memory(&process) else {
+fn size_limits(config: &Config, total: u64) -> Vec<Finding> {
+    let finding = |OversizedLimit { option, advised }| {
+        let says = format!("{option} is too high for {} of memory", bytes(total));
+        Finding::warning(MEMORY, says, format!("lower it to {} or less, or add memory", bytes(advised)))
+    };
+    warren_node::oversized_limits(config, total).into_iter().map(finding).collect()
+}
+
+fn memory(config: &Config, total: Option<u64>) -> Finding {
+    let Some(all) = total else {
         return Finding::warning(MEMORY, "cannot determine the available memory", "check that /proc is readable");
     };
     let limit = config.alarms.memory_high_watermark.of(all);
@@ -85,10 +96,19 @@ mod tests {
     }
 
     #[test]
+    fn size_limits_that_exceed_the_memory_are_reported() {
+        let mut config = Config::default();
+        assert_eq!(size_limits(&config, 512 << 20).len(), 1);
+        config.mqtt.listen = Some(([127, 0, 0, 1], 1883).into());
+        assert_eq!(size_limits(&config, 512 << 20).len(), 2);
+        assert_eq!(size_limits(&config, 2 << 30), []);
+    }
+
+    #[test]
     fn a_limit_above_physical_memory_is_reported() {
         let mut config = Config::default();
-        assert!(memory(&config, None).grade < Grade::Problem);
+        assert!(memory(&config, Some(1 << 30)).grade < Grade::Problem);
         config.alarms.memory_high_watermark = Share::Size(warren_config::Size::bytes(u64::MAX));
-        assert_eq!(memory(&config, None).grade, Grade::Problem);
+        assert_eq!(memory(&config, Some(1 << 30)).grade, Grade::Problem);
     }
 }

@@ -96,6 +96,11 @@ impl Reassembler {
         Ok(None)
     }
 
+    /// The announced size of the incomplete body.
+    pub(crate) fn incoming(&self) -> u64 {
+        self.missing + self.body.len() as u64
+    }
+
     pub(crate) const fn is_discarding(&self) -> bool {
         self.pending.is_none() && self.missing > 0
     }

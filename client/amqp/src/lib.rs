@@ -384,6 +384,12 @@ impl Client {
         self.call(0, &close).await.map(drop)
     }
 
+    /// The body size of the message that has arrived in part, or zero.
+    #[must_use]
+    pub fn incoming(&self) -> u64 {
+        self.reassembler.incoming()
+    }
+
     /// The error for an unexpected reply.
     #[must_use]
     pub fn unexpected(&self, method: &'static str) -> ClientError {
@@ -394,6 +400,12 @@ impl Client {
 impl Connection for Client {
     fn socket(&mut self) -> &mut Socket {
         &mut self.socket
+    }
+
+    fn shrink(&mut self) {
+        let buffer = self.reader.buffer();
+        *buffer = buffer[..].into();
+        self.reader.rest();
     }
 
     fn unsent(&self) -> usize {

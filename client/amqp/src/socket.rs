@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{ClientError, Transport, Uri};
@@ -18,6 +18,7 @@ const MAX_READS: usize = 4;
 #[derive(Clone, Copy, Debug)]
 pub struct Turn {
     only_writes: bool,
+    max_read_bytes: usize,
     waited: bool,
 }
 
@@ -25,7 +26,13 @@ impl Turn {
     /// Creates a wait. With `only_writes`, nothing is read, for callers that apply backpressure.
     #[must_use]
     pub const fn new(only_writes: bool) -> Self {
-        Self { only_writes, waited: false }
+        Self { only_writes, max_read_bytes: usize::MAX, waited: false }
+    }
+
+    /// Limits the bytes that the turn reads.
+    #[must_use]
+    pub fn reading_at_most(self, bytes: usize) -> Self {
+        Self { max_read_bytes: bytes.max(1), ..self }
     }
 }
 
@@ -36,6 +43,9 @@ pub trait Connection: Send {
 
     /// The number of bytes that wait to be written.
     fn unsent(&self) -> usize;
+
+    /// Frees the unused part of the read buffer.
+    fn shrink(&mut self) {}
 
     /// Writes and reads what is possible. Ready when data was read, or a blocked write made progress.
     ///
@@ -181,7 +191,7 @@ impl Socket {
         (reader, buffer): (&mut R, fn(&mut R) -> &mut BytesMut),
     ) -> Poll<Result<(), ClientError>> {
         let exchanged = self.write_now(cx, out).and_then(|wrote| {
-            let read = !turn.only_writes && self.read_now(cx, reader, buffer)?;
+            let read = !turn.only_writes && self.read_now(cx, reader, buffer, turn.max_read_bytes)?;
             // Only a write that had been blocked ends the turn, because it frees space that the caller waits for.
             Ok(std::mem::replace(&mut turn.waited, true) && wrote || read)
         });
@@ -223,15 +233,23 @@ impl Socket {
         cx: &mut Context<'_>,
         reader: &mut R,
         buffer: fn(&mut R) -> &mut BytesMut,
+        mut max_bytes: usize,
     ) -> io::Result<bool> {
         let mut any = false;
         for _ in 0..MAX_READS {
-            let read = pin!(self.transport.read_buf(buffer(reader)));
+            let mut space = buffer(reader).limit(max_bytes);
+            let read = pin!(self.transport.read_buf(&mut space));
             match read.poll(cx) {
                 // Data received before the end of the stream is handled first: it may contain the reply.
                 Poll::Ready(Ok(0)) if any => break,
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Poll::Ready(Ok(_)) => any = true,
+                Poll::Ready(Ok(bytes)) => {
+                    any = true;
+                    max_bytes -= bytes;
+                    if max_bytes == 0 {
+                        break;
+                    }
+                }
                 Poll::Ready(Err(_)) if any => break,
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Pending => break,

@@ -164,6 +164,12 @@ impl Receiver {
         Ok(None)
     }
 
+    /// The received bytes of a message that has arrived in part. The protocol does not announce its size.
+    #[must_use]
+    pub fn incoming(&self) -> Option<usize> {
+        self.partial.as_ref().map(|partial| partial.message.len())
+    }
+
     fn on_transfer(&mut self, transfer: &Transfer, payload: Bytes) -> Result<Option<Delivery>, ClientError> {
         let mut partial = match (self.partial.take(), transfer.delivery_id) {
             (Some(partial), _) => partial,

@@ -246,6 +246,11 @@ impl Connection for Session {
         &mut self.socket
     }
 
+    fn shrink(&mut self) {
+        let buffer = self.reader.buffer();
+        *buffer = buffer[..].into();
+    }
+
     fn unsent(&self) -> usize {
         self.out.len()
     }

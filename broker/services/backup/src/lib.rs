@@ -31,7 +31,7 @@ use warren_service::{BoxFuture, Cluster, PeerError};
 pub use archive::{ArchiveError, PartRequest, QueueRequest, RestorePoints};
 pub use error::{BackupError, ReadError};
 pub use restore::{Restore, RestoreRequest, RestoredRanges, find_queue};
-pub use save::{Scope, Share};
+pub use save::{Scope, Share, send_chunk};
 
 /// Encoded backup records, in chunks of any size.
 pub type Chunks = Pin<Box<dyn Stream<Item = Result<Bytes, PeerError>> + Send>>;

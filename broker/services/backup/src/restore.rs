@@ -18,6 +18,7 @@ use warren_convert::CODEC;
 use warren_convert::view::{delay, mark, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
+use warren_memory::{Purpose, Reservation};
 use warren_message::{History, Message, Origin, RemoteQueue};
 use warren_replication::ranges::RangeSet;
 use warren_replication::saved_state::SavedState;
@@ -152,6 +153,7 @@ impl Backups {
             buffer: BytesMut::new(),
             batch: Vec::new(),
             bytes: 0,
+            memory: self.cluster.memory().pool(Purpose::Services).charge(0),
             has_stream_state: false,
             result: Restored::default(),
         })
@@ -172,6 +174,8 @@ pub struct Restore {
     buffer: BytesMut,
     batch: Vec<(Offset, Message)>,
     bytes: usize,
+    /// Accounts for the batch.
+    memory: Reservation,
     /// Whether a stream's producers and positions were sent to its leader.
     has_stream_state: bool,
     result: Restored,
@@ -193,11 +197,19 @@ impl Restore {
                 Record::Queue(_) | Record::Note(_) => return Err(BackupError::NotAMessage),
             }
             if self.result.refused.is_some() {
-                self.buffer.clear();
-                return Ok(false);
+                break;
             }
         }
-        Ok(true)
+        // The client may never send the next chunk, so waiting batches must not fill the pool.
+        self.memory.resize(self.bytes);
+        if self.memory.pool().used() > self.memory.pool().limit() / 2 {
+            self.publish().await?;
+            self.memory.resize(0);
+        }
+        if self.result.refused.is_some() {
+            self.buffer.clear();
+        }
+        Ok(self.result.refused.is_none())
     }
 
     /// The stream, if its positions may have changed.

@@ -273,7 +273,7 @@ async fn forward(mut source: Source, to: mpsc::Sender<Bytes>) -> Result<(), Read
         match decode(record.clone()) {
             Ok(Record::Note(Note::Over)) => {
                 if !chunk.is_empty() {
-                    let _ = to.send(chunk.freeze()).await;
+                    send_chunk(&to, chunk.freeze()).await;
                 }
                 return Ok(());
             }
@@ -287,11 +287,21 @@ async fn forward(mut source: Source, to: mpsc::Sender<Bytes>) -> Result<(), Read
             }
         }
         // The next records begin another queue, or continue this one.
-        if !chunk.is_empty() && to.send(chunk.split().freeze()).await.is_err() {
+        if !chunk.is_empty() && !send_chunk(&to, chunk.split().freeze()).await {
             return Ok(());
         }
     }
     Err(ReadError::Incomplete)
+}
+
+/// Sends a chunk, and returns false if the receiver has gone. A large chunk waits for several free slots, which bounds the
+/// bytes in the channel.
+pub async fn send_chunk(to: &mpsc::Sender<Bytes>, chunk: Bytes) -> bool {
+    const SLOT_BYTES: usize = 256 << 10;
+    let slots = (chunk.len() / SLOT_BYTES).clamp(1, to.max_capacity());
+    let Some(slot) = to.reserve_many(slots).await.ok().and_then(|mut slots| slots.next()) else { return false };
+    slot.send(chunk);
+    true
 }
 
 fn note(note: Note) -> Bytes {

@@ -10,6 +10,8 @@ use warren_amqp10_client::Session;
 use warren_broker::authorization::Principal;
 use warren_broker::sites::identity::LINK_PRODUCT;
 
+use super::memory::LinkMemory;
+
 /// The heartbeat interval in seconds. It is short, because a dead link's messages are not requeued until the broker
 /// detects the failure.
 const HEARTBEAT: u16 = 5;
@@ -27,6 +29,7 @@ pub trait OwnBroker: Send + Sync + 'static {
 #[derive(Clone)]
 pub struct Connector {
     local: Option<Arc<dyn OwnBroker>>,
+    pub(super) memory: Arc<LinkMemory>,
     owner: Principal,
     origins: bool,
 }
@@ -34,14 +37,14 @@ pub struct Connector {
 impl Connector {
     /// For links that run within this broker, with the operator's rights.
     #[must_use]
-    pub fn of(broker: Arc<dyn OwnBroker>) -> Self {
-        Self { local: Some(broker), owner: Principal::Operator, origins: false }
+    pub fn of(broker: Arc<dyn OwnBroker>, memory: LinkMemory) -> Self {
+        Self { local: Some(broker), memory: Arc::new(memory), owner: Principal::Operator, origins: false }
     }
 
     /// For links that run outside of a broker.
     #[must_use]
-    pub const fn remote() -> Self {
-        Self { local: None, owner: Principal::Operator, origins: false }
+    pub fn remote() -> Self {
+        Self { local: None, memory: Arc::new(LinkMemory::unlimited()), owner: Principal::Operator, origins: false }
     }
 
     /// For a link that has the rights of `owner` in this broker.

@@ -168,3 +168,26 @@ async fn bind(
         _ => Err(client.unexpected("reply to queue.bind")),
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unavailable_queue_does_not_count_as_missing() {
+        let not_found = |text: &str| ClientError::Closed {
+            uri: Box::new("amqp://upstream".parse().unwrap()),
+            code: NOT_FOUND,
+            text: ShortStr::truncated(text),
+        };
+        for text in [
+            "NOT_FOUND - the queue has no leader: its nodes are down or inaccessible",
+            "NOT_FOUND - home node 'rabbit@a' of durable queue 'q' in vhost '/' is down or inaccessible",
+            "NOT_FOUND - queue 'q' in vhost '/' process is stopped by supervisor",
+        ] {
+            assert!(is_unavailable(&not_found(text)), "{text}");
+        }
+        assert!(!is_unavailable(&not_found("NOT_FOUND - no queue 'q' in vhost '/'")));
+    }
+}

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, ShortStr, Value};
@@ -12,6 +13,7 @@ use super::error::LinkError;
 use super::headers::Marks;
 use super::plan::LinkPlan;
 use super::position::Position;
+use super::spool::Spooled;
 use super::{amqp10, source, target};
 
 /// Publishing pauses while this many bytes are unsent.
@@ -21,7 +23,7 @@ pub(super) const MAX_UNSENT: usize = 512 * 1024;
 pub(super) type Closing = Pin<Box<dyn Future<Output = Result<(), ClientError>> + Send>>;
 
 /// A message taken from the source.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Delivery {
     pub(super) tag: u64,
     pub(super) redelivered: bool,
@@ -33,6 +35,8 @@ pub(super) struct Delivery {
     pub(super) is_stored: bool,
     pub(super) properties: Bytes,
     pub(super) body: Bytes,
+    /// Replaces `properties` and `body` once they are on disk.
+    pub(super) spooled: Option<Arc<Spooled>>,
     /// Its offset, if a stream is read from a given offset.
     pub(super) offset: Option<u64>,
     /// The checksum of its body at the source, if it has an offset.
@@ -47,7 +51,7 @@ impl Delivery {
 
     /// Its approximate size in bytes.
     pub(super) fn size(&self) -> u64 {
-        (self.properties.len() + self.body.len()) as u64
+        self.spooled.as_ref().map_or(self.properties.len() + self.body.len(), |spooled| spooled.size()) as u64
     }
 
     /// A copy that does not keep the read buffer alive, for messages that may wait long.
@@ -61,6 +65,7 @@ impl Delivery {
             routing_key: self.routing_key.detached(),
             properties: Bytes::copy_from_slice(&self.properties),
             body: Bytes::copy_from_slice(&self.body),
+            spooled: self.spooled.clone(),
             offset: self.offset,
             checksum: self.checksum,
         }
@@ -108,6 +113,9 @@ pub(super) trait Source: Send {
 
     /// The next message among the frames that were read.
     fn next(&mut self) -> Result<Option<Delivery>, LinkError>;
+
+    /// The expected size of a message that has arrived in part, or zero.
+    fn incoming(&self) -> usize;
 
     /// Acknowledges a message, or all up to it.
     fn acknowledge(&mut self, tag: u64, multiple: bool);

@@ -156,6 +156,9 @@ pub enum LinkError {
     /// The link reconnects to retry the rejected messages that it did not keep in memory.
     #[error("source: reconnecting to fetch the messages that the destination rejected earlier")]
     Redelivery,
+    /// A message that was moved to disk cannot be read.
+    #[error("cannot read a spooled message: {0}")]
+    Spool(std::io::Error),
     /// The stream has messages but delivers none, so its end is unknown.
     #[error("source: cannot determine the stream's last offset")]
     NoEnd,

@@ -117,6 +117,16 @@ impl Flow {
         self.bytes - self.quarantine.bytes()
     }
 
+    /// Their size in bytes, with the quarantine.
+    pub(super) fn total_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        let published = self.published.iter_mut().map(|published| &mut published.delivery);
+        published.chain(&mut self.fresh).chain(self.held.deliveries_mut()).chain(self.quarantine.deliveries_mut())
+    }
+
     /// How many messages the target has rejected for their content.
     pub(super) fn parked(&self) -> usize {
         self.quarantine.parked()

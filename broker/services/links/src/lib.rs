@@ -14,6 +14,7 @@
 //!   close the connection; `endpoints.rs` connects both ends and declares queues; `headers.rs` changes messages' headers;
 //!   `stored.rs` passes them to this cluster in their stored form; `backoff.rs` times reconnects; `state.rs` reports the
 //!   link's state
+//! - `memory.rs` shares the node's memory between links; `spool.rs` moves the messages of a stalled one to disk
 //! - `ends.rs` is the interface of both ends; `amqp10/` has the ends, messages and settings of AMQP 1.0
 //! - `stream.rs` finds the offsets at which a link starts and ends in a stream; `position.rs` stores a shovel's progress
 //! - `connector.rs` connects to a broker over the network, or to the one in this process
@@ -38,6 +39,7 @@ mod headers;
 mod inlet;
 mod json;
 mod link;
+mod memory;
 mod parameters;
 mod placement;
 mod plan;
@@ -50,6 +52,7 @@ mod run;
 mod shovel;
 mod sites;
 mod source;
+mod spool;
 mod state;
 mod stored;
 mod stream;
@@ -61,6 +64,7 @@ pub use connector::{Connector, OwnBroker};
 pub use error::{LinkError, ParameterError, PlanError};
 pub use federation::UPSTREAM;
 pub use link::{Ended, run as run_link};
+pub use memory::LinkMemory;
 pub use parameters::{COMPONENTS, authorize, check, ignored_uri_parameters, unowned_across_vhosts};
 pub use plan::{Authority, Federated, From, Kind, LinkKey, LinkPlan, Origin, To};
 pub use planner::Cluster;

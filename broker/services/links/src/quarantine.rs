@@ -45,6 +45,10 @@ impl Quarantine {
         self.suspects.iter().chain(&self.parked).map(Delivery::size).sum()
     }
 
+    pub(super) fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.suspects.iter_mut().chain(&mut self.parked)
+    }
+
     pub(super) fn suspect(&mut self, deliveries: impl IntoIterator<Item = Delivery>) {
         self.suspects.extend(deliveries);
         self.suspects.make_contiguous().sort_unstable_by_key(|delivery| delivery.tag);

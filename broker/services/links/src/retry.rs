@@ -61,6 +61,10 @@ impl RetryBacklog {
         self.waiting
     }
 
+    pub(super) fn deliveries_mut(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.routes.values_mut().flat_map(|lane| lane.waiting.values_mut()).map(|waiting| &mut waiting.delivery)
+    }
+
     /// Appends a message to its route's backlog. Returns the message if the route has none.
     pub(super) fn join(&mut self, delivery: Delivery) -> Option<Delivery> {
         if self.routes.is_empty() {

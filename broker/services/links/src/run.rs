@@ -4,6 +4,9 @@
 //! source only after the target has confirmed it, so no failure of either end, of the network or
 //! of this node loses one. Messages that were confirmed but not yet acknowledged at a failure
 //! arrive twice. Messages that the target refuses are held and retried (`retry.rs`).
+//! All runs of a node also share a limit on their memory (`budget.rs`).
+
+mod budget;
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -16,6 +19,7 @@ use warren_amqp_client::Turn;
 use warren_convert::stored;
 use warren_convert::view::origin;
 
+use self::budget::RunMemory;
 use super::ends::{Delivery, Source, Target, open_target};
 use super::error::LinkError;
 use super::flow::Flow;
@@ -52,6 +56,7 @@ pub(super) struct Run<'a> {
     target: Box<dyn Target>,
     marks: Marks,
     flow: Flow,
+    memory: RunMemory,
     /// Messages that are still to be taken, if their number is limited.
     remaining: Option<u64>,
     /// The offset at which a link that copies a stream is done.
@@ -76,7 +81,7 @@ impl<'a> Run<'a> {
     /// Starts to consume, unless the link waits for demand. `last` is the offset at which the copy of a stream is done.
     pub(super) fn start(
         link: &'a Link<'a>,
-        (mut source, target): (Box<dyn Source>, Box<dyn Target>),
+        (mut source, mut target): (Box<dyn Source>, Box<dyn Target>),
         last: Option<u64>,
         in_order: bool,
         target_attempt: usize,
@@ -97,6 +102,7 @@ impl<'a> Run<'a> {
         Self {
             link,
             marks: link.plan.confined_marks().of_source(&source.server_properties()),
+            memory: RunMemory::new(&link.connector.memory, target.connection().socket().uri()),
             source,
             target,
             flow: Flow::new(),
@@ -132,6 +138,8 @@ impl<'a> Run<'a> {
             return Err(error);
         }
         self.settle();
+        self.memory.reloading = None;
+        self.withdraw_requests();
         let parked = self.flow.parked();
         self.flow.isolate(Instant::now());
         if self.flow.parked() > parked {
@@ -165,9 +173,10 @@ impl<'a> Run<'a> {
                 self.take_deliveries()?;
                 self.publish()?;
             }
+            self.reload(!(draining && returns)).await?;
             let is_over = match draining {
-                true => self.flow.unanswered() == 0 && (returns || self.flow.is_empty()),
-                false => self.flow.is_empty() && self.is_done(),
+                true => self.flow.unanswered() == 0 && (returns || self.is_empty()),
+                false => self.is_empty() && self.is_done(),
             };
             if is_over && self.target.is_flushed() {
                 return Ok(Some(draining));
@@ -175,16 +184,18 @@ impl<'a> Run<'a> {
             if drained_by.is_some_and(|by| Instant::now() >= by) {
                 return Ok(None);
             }
+            self.spool_if_stalled().await;
             let stop = self.link.stop;
-            let only_writes = draining || !self.has_room();
-            let wake = if self.target.has_room() { self.flow.wake() } else { None };
+            let source_turn = self.source_turn(!draining && self.has_room());
+            let wake = if self.can_publish() { self.flow.wake() } else { None };
             tokio::select! {
                 biased;
                 () = stop.cancelled(), if !draining => {
                     drained_by = Some(Instant::now() + DRAIN_TIMEOUT);
                     self.source.pause();
                 }
-                turned = turn(&mut *self.source, &mut *self.target, only_writes) => turned?,
+                () = self.memory.granted() => {}
+                turned = turn(&mut *self.source, &mut *self.target, source_turn) => turned?,
                 _ = ticks.tick() => {
                     tick += 1;
                     self.on_tick(tick).await?;
@@ -205,6 +216,7 @@ impl<'a> Run<'a> {
     }
 
     async fn finish(self, stopped: bool) -> Result<Ended, LinkError> {
+        drop(self.memory);
         // An orderly close makes sure that the acknowledgements take effect.
         self.source.close().await.map_err(LinkError::source)?;
         // The messages have arrived, so it does not matter how this connection ends.
@@ -233,6 +245,7 @@ impl<'a> Run<'a> {
                 _ => {}
             }
             self.has_received = true;
+            self.memory.is_admitted = false;
             if self.link.plan.ack == AckMode::NoAck {
                 self.source.acknowledge(delivery.tag, false);
             }
@@ -253,19 +266,45 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Publishes until the target is full, or the next message is spooled.
     fn publish(&mut self) -> Result<(), LinkError> {
-        if self.link.plan.ack == AckMode::OnConfirm {
-            let now = Instant::now();
-            while self.target.has_room() {
-                let Some(delivery) = self.flow.next(now) else { break };
-                self.target.publish(delivery)?;
+        let now = Instant::now();
+        while self.can_publish() {
+            if self.link.plan.ack == AckMode::OnConfirm {
+                match self.flow.next(now) {
+                    Some(delivery) if delivery.spooled.is_some() => self.memory.reloading = Some(delivery.clone()),
+                    Some(delivery) => {
+                        self.memory.last_published = delivery.size() as usize;
+                        self.target.publish(delivery)?;
+                    }
+                    None => break,
+                }
+            } else {
+                match self.flow.next_unanswered() {
+                    Some(delivery) if delivery.spooled.is_some() => self.memory.reloading = Some(delivery),
+                    Some(delivery) => self.send(&delivery)?,
+                    None => break,
+                }
             }
-            return Ok(());
         }
-        while self.target.has_room() {
-            let Some(delivery) = self.flow.next_unanswered() else { break };
-            (self.last_tag, self.written) = (delivery.tag, delivery.position());
-            self.target.publish(&delivery)?;
+        Ok(())
+    }
+
+    fn can_publish(&self) -> bool {
+        self.target.has_room() && self.memory.reloading.is_none()
+    }
+
+    /// Whether the run has no messages.
+    fn is_empty(&self) -> bool {
+        self.flow.is_empty() && self.memory.reloading.is_none()
+    }
+
+    fn send(&mut self, delivery: &Delivery) -> Result<(), LinkError> {
+        self.memory.last_published = delivery.size() as usize;
+        self.target.publish(delivery)?;
+        if self.link.plan.ack != AckMode::OnConfirm {
+            self.last_tag = delivery.tag;
+            self.written = delivery.position();
             self.link.state.moved(1);
         }
         Ok(())
@@ -335,7 +374,9 @@ impl<'a> Run<'a> {
     }
 
     async fn on_tick(&mut self, tick: u32) -> Result<(), LinkError> {
-        if !self.has_room() {
+        self.watch_for_stall();
+        self.has_received |= self.memory.is_receiving();
+        if !self.has_room() || self.memory.is_waiting() {
             self.source.connection().socket().reset_heartbeat_timeout();
         }
         self.source.connection().keep_alive().map_err(LinkError::source)?;
@@ -403,8 +444,8 @@ async fn until(time: Option<Instant>) {
 }
 
 /// Waits until either end makes progress.
-async fn turn(source: &mut dyn Source, target: &mut dyn Target, only_writes: bool) -> Result<(), LinkError> {
-    let mut turns = (Turn::new(only_writes), Turn::new(false));
+async fn turn(source: &mut dyn Source, target: &mut dyn Target, source_turn: Turn) -> Result<(), LinkError> {
+    let mut turns = (source_turn, Turn::new(false));
     poll_fn(|cx| {
         // Polls both each time, so that neither end waits for the other.
         let polled = (

@@ -120,6 +120,7 @@ impl Consumer {
             is_stored: self.is_stored,
             properties,
             body,
+            spooled: None,
             offset: None,
             checksum: 0,
         };
@@ -208,6 +209,10 @@ impl Source for Consumer {
             }
         }
         Ok(None)
+    }
+
+    fn incoming(&self) -> usize {
+        self.client.incoming() as usize
     }
 
     fn acknowledge(&mut self, tag: u64, multiple: bool) {

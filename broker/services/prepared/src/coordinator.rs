@@ -18,12 +18,13 @@ use warren_membership::Membership;
 use warren_policy::Prepared;
 
 use super::error::CoordinatorError;
+use super::memory::Share;
 use super::message::{self, Identity, Message, Request};
 use super::publisher::{Address, PendingPublishes};
 use super::read_progress::ReadProgress;
 use super::undecided::{Capacity, Purpose, Step, Ticket, Undecided};
 
-/// The limit on the messages that a coordinator keeps in memory.
+/// The limit on the messages that a coordinator keeps in memory, unless its [`Share`] is less.
 const CAPACITY: Capacity = Capacity { messages: 100_000, bytes: 64 << 20 };
 /// Publishing and reading pause while this many bytes are unsent.
 const MAX_UNSENT: usize = 512 * 1024;
@@ -72,6 +73,7 @@ pub(crate) async fn run(
     plan: Plan,
     membership: Membership,
     connector: Connector,
+    memory: Share,
     is_blocked: IsBlocked,
     stop: CancellationToken,
 ) {
@@ -83,7 +85,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
         };
         let result = match opened {
-            Ok(client) => Run::new(&plan, &membership, client).run(&is_blocked, &stop).await,
+            Ok(client) => Run::new(&plan, &membership, client, memory.sibling()).run(&is_blocked, &stop).await,
             Err(error) => Err(error),
         };
         let Err(error) = result else { return };
@@ -122,11 +124,12 @@ struct Run<'a> {
     publisher: PendingPublishes,
     read_progress: ReadProgress,
     undecided: Undecided,
+    memory: Share,
     last_warning: Option<Instant>,
 }
 
 impl<'a> Run<'a> {
-    fn new(plan: &'a Plan, membership: &'a Membership, client: Client) -> Self {
+    fn new(plan: &'a Plan, membership: &'a Membership, client: Client, memory: Share) -> Self {
         Self {
             plan,
             membership,
@@ -134,6 +137,7 @@ impl<'a> Run<'a> {
             publisher: PendingPublishes::default(),
             read_progress: ReadProgress::default(),
             undecided: Undecided::new(plan.settings.clone(), CAPACITY, Instant::now()),
+            memory,
             last_warning: None,
         }
     }
@@ -144,6 +148,8 @@ impl<'a> Run<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut drain_deadline: Option<Instant> = None;
         loop {
+            let capacity = self.memory.update(self.undecided.bytes());
+            self.undecided.limit_bytes(capacity.min(CAPACITY.bytes));
             while let Some(event) = self.client.next_event()? {
                 self.on_event(event, drain_deadline.is_some())?;
             }

@@ -15,6 +15,7 @@
 
 mod coordinator;
 mod error;
+mod memory;
 mod message;
 mod publisher;
 mod read_progress;

@@ -10,9 +10,11 @@ use warren_broker::catalog::staging;
 use warren_catalog::State;
 use warren_links::Connector;
 use warren_membership::{Membership, clock};
+use warren_memory::Pool;
 use warren_replication::types::Process;
 
 use super::coordinator::{self, IsBlocked, Plan};
+use super::memory::Share;
 
 /// The minimum time between two passes, so that a busy catalog does not cause a pass per change.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +28,14 @@ struct Running {
 }
 
 /// Starts and stops this node's coordinators as the catalog changes, until `stop`.
-pub async fn supervise(membership: Membership, connector: Connector, is_blocked: IsBlocked, stop: CancellationToken) {
+pub async fn supervise(
+    membership: Membership,
+    connector: Connector,
+    pool: Pool,
+    is_blocked: IsBlocked,
+    stop: CancellationToken,
+) {
+    let memory = Share::new(&pool);
     let mut running: Vec<Running> = Vec::new();
     let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
     while !stop.is_cancelled() {
@@ -46,8 +55,14 @@ pub async fn supervise(membership: Membership, connector: Connector, is_blocked:
         }
         running.extend(wanted.into_values().map(|plan| {
             let stop = CancellationToken::new();
-            let task =
-                coordinator::run(plan.clone(), membership.clone(), connector.clone(), is_blocked.clone(), stop.clone());
+            let task = coordinator::run(
+                plan.clone(),
+                membership.clone(),
+                connector.clone(),
+                memory.sibling(),
+                is_blocked.clone(),
+                stop.clone(),
+            );
             Running { plan, stop, task: warren_tasks::spawn("prepared-coordinator", task) }
         }));
         let pause = tokio::time::sleep(MIN_INTERVAL);

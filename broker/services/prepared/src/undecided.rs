@@ -177,6 +177,16 @@ impl Undecided {
             || self.due.first().is_some_and(|(due, _)| *due <= now)
     }
 
+    /// The size of the messages in memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Changes the capacity. Messages that are in memory stay there.
+    pub(crate) fn limit_bytes(&mut self, bytes: usize) {
+        self.capacity.bytes = bytes;
+    }
+
     /// Whether messages are parked for lack of capacity.
     pub(crate) fn is_full(&self) -> bool {
         !self.parked.is_empty()

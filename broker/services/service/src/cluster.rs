@@ -10,10 +10,14 @@ use warren_broker::storage::integrity::ScrubStats;
 use warren_catalog::State;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_http_client::model::{NodeRow, Resources};
+use warren_memory::{Budget, Purpose, Reservation};
 use warren_replication::types::NodeId;
 use warren_store::CommitStats;
 
 use crate::BoxFuture;
+
+/// The size at which services end a page of messages, in bytes.
+const PAGE_BYTES: usize = 4 << 20;
 
 /// The cluster as this node sees it.
 pub trait Cluster: Broker {
@@ -50,6 +54,14 @@ pub trait Cluster: Broker {
 
     /// The node's current counters and gauges.
     fn stats(&self) -> NodeStats;
+
+    /// The node's memory budget.
+    fn memory(&self) -> &Budget;
+
+    /// Waits for the memory of a request that reads one page of messages. The holder must not wait for a client.
+    fn reserve_page(&self) -> BoxFuture<'_, Reservation> {
+        Box::pin(self.memory().pool(Purpose::Services).reserve(PAGE_BYTES))
+    }
 
     /// Waits until this node has applied every catalog change that was committed before the call.
     fn catch_up(&self) -> BoxFuture<'_, ()>;
@@ -110,6 +122,8 @@ pub struct NodeStats {
     pub resources: Resources,
     /// The bytes of per-message state that have moved from memory to disk.
     pub spilled: u64,
+    /// The bytes of slow clients' output that have moved to disk.
+    pub spooled: u64,
     /// The quotas and their use in the whole cluster.
     pub quotas: BTreeMap<warren_catalog::Tenant, warren_membership::QuotaReport>,
     /// The longest recent turn of a shard.

@@ -36,6 +36,7 @@ pub struct FakeCluster {
     statuses: Mutex<Vec<QueueStatus>>,
     passwords: Passwords,
     direct: Direct,
+    memory: warren_memory::Budget,
     exchange_stats: Arc<ExchangeStats>,
     events: warren_broker::monitoring::events::Events,
     incidents: warren_broker::monitoring::incidents::Incidents,
@@ -66,6 +67,7 @@ impl FakeCluster {
             exchange_stats: Arc::default(),
             events: warren_broker::monitoring::events::Events::new().0,
             incidents: Default::default(),
+            memory: Default::default(),
         };
         fake.agree(&Command::Register {
             name: "here".to_owned(),
@@ -243,6 +245,10 @@ impl Cluster for FakeCluster {
         Box::pin(std::future::ready(()))
     }
 
+    fn memory(&self) -> &warren_memory::Budget {
+        &self.memory
+    }
+
     fn stats(&self) -> NodeStats {
         let mut by_time = CommitStats::default().by_time;
         (by_time[3], by_time[14]) = (4, 1);
@@ -251,6 +257,7 @@ impl Cluster for FakeCluster {
             scheduling_delay: Duration::ZERO,
             round_trips: Vec::new(),
             spilled: 0,
+            spooled: 0,
             scrub: Some(Default::default()),
             connections: 3,
             max_connections: 100,

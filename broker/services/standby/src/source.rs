@@ -176,6 +176,7 @@ async fn read_local(
     digests: Digests,
     known: KnownStates,
 ) -> Option<Vec<Option<Original>>> {
+    let _memory = service.cluster.reserve_page().await;
     let replicas = Arc::clone(&service.replicas);
     let has_stepped_down = is_passive(&service.cluster.catalog());
     let query = |(nth, wanted): (usize, &QueueRequest)| Query {

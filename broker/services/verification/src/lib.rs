@@ -69,8 +69,13 @@ impl Verification {
     /// Answers a request about a replica on this node.
     pub fn inspect(&self, request: Request) -> impl Future<Output = Reply> + Send + use<> {
         let local = Arc::clone(&self.local);
+        let cluster = Arc::clone(&self.cluster);
         async move {
-            let reading = warren_tasks::spawn_blocking(move || local.inspect(request));
+            let memory = cluster.reserve_page().await;
+            let reading = warren_tasks::spawn_blocking(move || {
+                let _memory = memory;
+                local.inspect(request)
+            });
             reading.await.unwrap_or_else(|error| Reply::Failed(error.to_string()))
         }
     }

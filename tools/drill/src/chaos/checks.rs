@@ -17,7 +17,7 @@ use super::run::{Run, definitions};
 use super::site::{Site, supports};
 use super::workload::{Clients, Flow, Running};
 use super::{Chaos, Topology};
-use crate::local::{files, last_rebalance, memory};
+use crate::local::{PeakMemory, files, last_rebalance, memory};
 use crate::{Cluster, DrillError, Evidence, Fault, Local};
 
 /// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
@@ -51,6 +51,15 @@ fn check_ledgers(flows: &[Arc<Running>]) -> Result<(), DrillError> {
 }
 
 impl Chaos {
+    fn check_memory(&self, site: &Site) -> Result<(), DrillError> {
+        match site.local.highest_memory().zip(self.memory_limit) {
+            Some((PeakMemory { bytes, node }, limit)) if bytes > limit => {
+                Err(DrillError::Violation(format!("{node} has used {} MiB of {} MiB", bytes >> 20, limit >> 20)))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Starts an empty cluster of one node with these further options, and declares the flows' objects.
     pub(super) fn restore_target<'a>(
         &self,
@@ -244,6 +253,7 @@ impl Site {
 impl Run<'_> {
     pub(super) fn check_safety(&self) -> Result<(), DrillError> {
         self.sites.iter().try_for_each(|site| site.check_logs().and_then(|()| site.check_exits()))?;
+        self.sites.iter().try_for_each(|site| self.chaos.check_memory(site))?;
         self.archive.iter().try_for_each(Archive::check)?;
         check_ledgers(&self.flows)
     }
@@ -381,6 +391,12 @@ impl Run<'_> {
             let mut excess = used.filter(|((now, before), (_, slack))| *now > *before + slack);
             Ok(excess.next().map_or(Ok(()), |((now, before), (unit, _))| Err(format!("{now} {unit}, {before} before"))))
         })?;
+        for site in &mut self.sites {
+            if let Some(PeakMemory { bytes, node }) = site.local.highest_memory() {
+                let observed = format!("{node} had the highest peak, {} MiB", bytes >> 20);
+                site.record(Evidence { fault: "memory".to_owned(), observed });
+            }
+        }
         self.check_safety()
     }
 
@@ -407,6 +423,7 @@ impl Run<'_> {
         self.chaos.await_flows("the restored messages", &flows, |running| running.ledger.lock().missing())?;
         let observed = format!("it is complete, and restores the backlogs of {}", plural(flows.len(), "queue"));
         self.sites[0].record(Evidence { fault: "backup".to_owned(), observed });
+        self.chaos.check_memory(&site)?;
         site.check_logs()
     }
 }

@@ -50,6 +50,8 @@ pub struct Chaos {
     pub timeout: Duration,
     /// The maximum number of runs to shorten a failing schedule.
     pub shrink_runs: usize,
+    /// The resident memory in bytes that no node may exceed. Nodes get the watermark that this limit implies.
+    pub memory_limit: Option<u64>,
     /// The runtime of the clients.
     pub runtime: Handle,
     /// Ends a run early.

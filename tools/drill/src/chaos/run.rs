@@ -70,9 +70,14 @@ pub(super) fn definitions<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Valu
 impl Chaos {
     /// A cluster of this many nodes without faults.
     pub(super) fn plain_setup(&self, nodes: usize) -> Setup {
+        let mut settings = vec![("alarms.disk-free-limit".to_owned(), "32MiB".to_owned())];
+        if let Some(limit) = self.memory_limit {
+            let watermark = warren_config::AlarmConfig::default().memory_high_watermark.of(limit);
+            settings.push(("alarms.memory-high-watermark".to_owned(), format!("{}KiB", watermark >> 10)));
+        }
         Setup {
             nodes,
-            settings: vec![("alarms.disk-free-limit".to_owned(), "32MiB".to_owned())],
+            settings,
             policy: None,
             witness: false,
             namespaces: 0,

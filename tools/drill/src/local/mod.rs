@@ -31,7 +31,7 @@ pub use self::damage::Damage;
 pub(crate) use self::disk::{Disk, files};
 use self::network::Network;
 pub(crate) use self::operations::last_rebalance;
-pub(crate) use self::processes::memory;
+pub(crate) use self::processes::{PeakMemory, memory};
 pub(crate) use self::setup::{Facility, Setup};
 use crate::{Cluster, Drill, Evidence, Fault, FaultError, Plan, Step, Unsupported};
 
@@ -55,6 +55,8 @@ pub struct Local {
     repairs: Vec<Fault>,
     /// The last process that the drill has started for each node. One that hangs early has no pid file.
     started: BTreeMap<String, Child>,
+    /// The highest peak that has been observed, including processes that have ended since.
+    highest_memory: parking_lot::Mutex<Option<PeakMemory>>,
     /// The length of each node's log before the drill.
     log_starts: BTreeMap<String, u64>,
     /// Whether the files of any node have been damaged.
@@ -123,6 +125,7 @@ impl Local {
             programs: BTreeMap::new(),
             repairs: Vec::new(),
             started: BTreeMap::new(),
+            highest_memory: None.into(),
             log_starts: BTreeMap::new(),
             has_damaged: false,
             warn,

@@ -9,10 +9,29 @@ use warren_replication::plural;
 
 use super::inject::{Check, check};
 use super::{Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, slow_sync};
-use crate::FaultError;
 use crate::evidence::Observation;
+use crate::{Cluster, FaultError};
+
+/// The highest resident memory of a node's process.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PeakMemory {
+    pub(crate) bytes: u64,
+    pub(crate) node: String,
+}
 
 impl Local {
+    /// The highest peak of all processes that the drill has started.
+    pub(crate) fn highest_memory(&self) -> Option<PeakMemory> {
+        self.started.keys().for_each(|name| self.record_memory(name));
+        self.highest_memory.lock().clone()
+    }
+
+    fn record_memory(&self, name: &str) {
+        let peak = self.peak_memory(name).map(|bytes| PeakMemory { bytes, node: name.to_owned() });
+        let mut highest = self.highest_memory.lock();
+        *highest = highest.take().max(peak);
+    }
+
     pub(super) fn start(&mut self, name: &str) -> Result<Check, FaultError> {
         let node = self.stopped(name)?;
         let mut within = match &self.network {
@@ -60,8 +79,10 @@ impl Local {
 
     /// Ends a node's process with SIGKILL or SIGTERM.
     pub(super) fn end(&self, name: &str, signal: Signal) -> Result<Check, FaultError> {
+        self.record_memory(name);
         let (pid, name) = (self.signal(name, signal)?, name.to_owned());
         Ok(check(move |local| {
+            local.record_memory(&name);
             Ok(match local.exit_status(&name, pid) {
                 Some(Some(status)) => Observation::Effect(format!("process {pid} has ended ({status})")),
                 None if !process::is_server_of(pid, &local.node(&name)?.config_file()) => {

@@ -8,7 +8,7 @@ import { h } from '../lib/dom.js';
 import { bytes, count, number, perSecond, span } from '../lib/format.js';
 import { cluster } from '../lib/health.js';
 import { charts, samples } from '../lib/history.js';
-import { facts } from '../lib/list.js';
+import { facts, table } from '../lib/list.js';
 import { to } from '../lib/place.js';
 import { may } from '../lib/who.js';
 import { nodeState } from './cluster.js';
@@ -157,6 +157,23 @@ export default function node(name) {
             one.os_pid && ['Process ID', one.os_pid],
           ),
         ),
+        one.memory_budget?.length > 0 &&
+          h(
+            'section',
+            null,
+            h('h2', null, 'Memory budget'),
+            table(
+              'Memory budget',
+              [
+                { name: 'Pool', small: true, show: (row) => row.purpose },
+                { name: 'Used', small: true, number: true, show: (row) => bytes(row.used_bytes) },
+                { name: 'Limit', small: true, number: true, show: (row) => bytes(row.limit_bytes) },
+                { name: 'Waiters', number: true, show: (row) => number(row.waiters) },
+              ],
+              one.memory_budget,
+              '',
+            ),
+          ),
         one.mem_used_details?.samples &&
           charts('Resource usage', [
             chart('Memory', [{ name: 'Used', color: 1, points: level(one.mem_used_details), show: bytes }]),

@@ -10,6 +10,7 @@ use warren_broker::process::descriptors;
 use warren_catalog::State;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{LocalQueue, QueueStats, Resources};
+use warren_memory::{Budget, Purpose};
 use warren_metrics::history::{Samples, Span};
 use warren_metrics::node_metrics::{NodeMetrics, RETAINED};
 use warren_metrics::{history, node_metrics};
@@ -47,6 +48,8 @@ pub(crate) struct NodeReport {
     pub(crate) most: [u64; 2],
     /// Memory and disk, with their limits.
     pub(crate) resources: Resources,
+    /// The pools of its memory budget.
+    pub(crate) memory_budget: Vec<PoolReport>,
     /// Open connections, channels and consumers.
     pub(crate) open: [u64; 3],
     /// Its metrics.
@@ -57,6 +60,27 @@ pub(crate) struct NodeReport {
     pub(crate) samples: Samples,
     /// The same of processes that have ended, as it remembers them.
     pub(crate) ended: Vec<(Process, Samples)>,
+}
+
+/// One pool of a node's memory budget.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PoolReport {
+    purpose: String,
+    limit_bytes: usize,
+    used_bytes: usize,
+    waiters: usize,
+}
+
+impl PoolReport {
+    fn of(budget: &Budget, purpose: Purpose) -> Self {
+        let pool = budget.pool(purpose);
+        Self {
+            purpose: purpose.name().to_owned(),
+            limit_bytes: pool.limit(),
+            used_bytes: pool.used(),
+            waiters: pool.waiters(),
+        }
+    }
 }
 
 pub(crate) async fn local(api: Api, uri: Uri) -> ApiResult<Json<NodeReport>> {
@@ -78,6 +102,7 @@ async fn here(api: &Api, span: Option<Span>) -> NodeReport {
         processors: std::thread::available_parallelism().map_or(1, usize::from),
         most: [descriptors::limit() as u64, max_connections],
         resources,
+        memory_budget: Purpose::ALL.map(|purpose| PoolReport::of(api.cluster.memory(), purpose)).into(),
         open: [connections, channels, consumers],
         figures,
         listeners: listeners.map(|(protocol, at)| (protocol.to_owned(), at.ip().to_string(), at.port())).collect(),

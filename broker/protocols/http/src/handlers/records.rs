@@ -3,20 +3,20 @@
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use axum::Json;
 use axum::extract::Path;
 use axum::http::Uri;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use warren_client_layer::streams::Streams;
 use warren_definitions::fields::{Field, Kind, optional};
-use warren_records::{Begin, Found, Partition, Search};
+use warren_records::{Begin, Partition, Search};
 use warren_replication::plural;
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
 use crate::handlers::{messages, streams};
 use crate::request::Query;
+use crate::spooled::SpooledJson;
 use crate::state::Api;
 
 /// Query parameters of a search.
@@ -100,10 +100,11 @@ pub(crate) async fn search(
     api: Api,
     Path((vhost, name)): Path<(String, String)>,
     uri: Uri,
-) -> ApiResult<Json<Found>> {
+) -> ApiResult<SpooledJson> {
     let query = Query::parse(uri.query());
     let search = search_of(&query)?;
     let partitions = partitions(&api, &vhost, &name, parse(&query, "partition", "a number from 0")?)?;
     let access = Streams::for_user(api.clients.clone(), &messages::PROTOCOL, user.access(&vhost));
-    Ok(Json(warren_records::search(&access, &partitions, &search).await?))
+    let _memory = api.cluster.reserve_page().await;
+    SpooledJson::new(&api, &warren_records::search(&access, &partitions, &search).await?)
 }

@@ -14,6 +14,9 @@ use crate::headers::Marks;
 use crate::plan::{AckMode, LinkPlan};
 use crate::run::WINDOW;
 
+/// The size that is assumed for a message of several frames, in bytes.
+const ASSUMED_SIZE: usize = 4 << 20;
+
 /// Receives unsettled messages in every mode, so that those which a run does not take stay at the source.
 pub(crate) struct Consumer {
     receiver: Receiver,
@@ -86,6 +89,10 @@ impl Source for Consumer {
             let checksum = checksum.unwrap_or(0);
             Delivery { tag: it.number, is_amqp10: true, body: it.message, offset, checksum, ..Delivery::default() }
         }))
+    }
+
+    fn incoming(&self) -> usize {
+        self.receiver.incoming().map_or(0, |received| received.max(ASSUMED_SIZE))
     }
 
     fn acknowledge(&mut self, tag: u64, multiple: bool) {

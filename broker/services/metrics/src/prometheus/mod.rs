@@ -9,6 +9,7 @@ mod consumer_groups;
 mod exits;
 mod groups;
 mod incidents;
+mod memory;
 mod mqtt;
 mod quotas;
 mod rabbitmq;
@@ -158,6 +159,7 @@ fn node(registry: &mut Registry, service: &Metrics) {
         commits,
         resources,
         spilled,
+        spooled,
         quotas,
         longest_turn,
         policy_file,
@@ -191,12 +193,14 @@ fn node(registry: &mut Registry, service: &Metrics) {
     turn.set(longest_turn.as_secs_f64());
     let help = "Longest turn of a shard in the last one to two minutes; the shard's other queues waited that long";
     registry.register_with_unit("shard_longest_turn", help, Unit::Seconds, turn);
+    memory::register(registry, service.cluster.memory());
     quotas::register(registry, &quotas);
     registry.register_collector(Box::new(Commits(commits)));
     for (name, help, bytes) in [
         ("memory_used_bytes", "Resident memory, as measured for the memory alarm", resources.memory_used),
         ("memory_limit_bytes", "Resident memory above which publishers are blocked", resources.memory_limit),
         ("memory_spilled_bytes", "Per-message state of backlogs that has moved to disk", spilled),
+        ("memory_spooled_bytes", "Output for slow clients that has moved to disk", spooled),
         ("disk_free_bytes", "Free space on the disk of the data directory", resources.disk_free),
         ("disk_free_limit_bytes", "Free space below which publishers are blocked", resources.disk_free_limit),
     ] {
