@@ -25,6 +25,8 @@ pub struct MembershipConfig {
     pub seeds: Vec<String>,
     /// The number of nodes required before the cluster is formed, and before a new node serves clients.
     pub expected_size: usize,
+    /// The names of the nodes without which no new cluster forms.
+    pub founders: Vec<String>,
     /// The address of gossip (UDP) and the catalog (TCP, same port). Port 0 picks a port that is free for
     /// both.
     pub listen: SocketAddr,

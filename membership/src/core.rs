@@ -64,6 +64,8 @@ pub(crate) struct Core {
     pub(crate) health: Health,
     /// Whether this leader is silent so that its successor can be elected.
     pub(crate) is_giving_way: AtomicBool,
+    /// Held for each write to Raft's log. A leader that steps down holds it, so that its successor can catch up.
+    pub(crate) append_lock: tokio::sync::Mutex<()>,
     /// Serializes changes of the Raft membership.
     pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// When this process started.
@@ -121,6 +123,7 @@ impl Core {
             links: Mutex::default(),
             health: Health::default(),
             is_giving_way: AtomicBool::new(false),
+            append_lock: tokio::sync::Mutex::default(),
             membership_lock: tokio::sync::Mutex::default(),
             since: Instant::now(),
             promise: Mutex::default(),

@@ -68,7 +68,7 @@ fn has_enough(core: &Core) -> bool {
         return core.sees_majority() || known.is_subset(&running);
     }
     match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {
-        0 if surviving_cluster(&roster).is_some() => false,
+        0 if surviving_cluster(core, &roster).is_some() => false,
         // A minority of the seeds also needs the first seed.
         0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
         members => members >= expected || running.len() >= expected.max(core.config.seeds.len()),

@@ -30,7 +30,7 @@ use crate::{clock, succession};
 const STAGGER: Duration = Duration::from_millis(60);
 /// Another voter's last contact with the leader may be this much later than this node's. That voter rejects vote
 /// requests until its own Raft lease expires.
-const MARGIN: Duration = Duration::from_millis(10);
+pub(crate) const MARGIN: Duration = Duration::from_millis(10);
 /// The election timeout starts at `MIN_TIMEOUT` and doubles after each failed election, up to `MAX_TIMEOUT`.
 const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3);

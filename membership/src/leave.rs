@@ -1,4 +1,5 @@
-//! Graceful shutdown (§6.5): a process hands over the queues that it leads, leaves the in-sync sets, and then stops.
+//! Graceful shutdown (§6.5): a process hands over the queues that it leads, leaves the in-sync sets, hands over the
+//! catalog's leadership, and then stops.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use warren_replication::types::Process;
 use crate::core::Core;
 use crate::lease::keeper;
 use crate::watermarks::Watermarks;
-use crate::{propose, rollback};
+use crate::{propose, rollback, succession};
 
 /// The timeout for a catalog write during shutdown.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -82,6 +83,8 @@ pub(crate) async fn depart(core: &Core) {
 pub(crate) async fn shut_down(core: &Core) {
     core.stopping.send_replace(true);
     let released = !keeper::give_up(core);
+    // This comes first, because a new leader does not know which leases were released to its predecessor.
+    succession::step_down(core).await;
     if released {
         keeper::release(core).await;
     }

@@ -279,6 +279,7 @@ pub(crate) async fn write(core: Arc<Core>, mut inbox: mpsc::Receiver<Write>) {
             deny(waiters, &Denied::NotLeader);
             continue;
         };
+        let _guard = core.append_lock.lock().await;
         match raft.client_write_ff(Batch(commands)).await {
             Ok(receiver) => {
                 let core = core.clone();

@@ -257,6 +257,17 @@ impl Config {
             "expected whole seconds, at most 65535",
         );
         expect(self.cluster.expected_size != Some(0), "cluster.expected-size", "expected at least 1");
+        let founders = &self.cluster.founders;
+        expect(
+            founders.iter().enumerate().all(|(index, name)| !name.is_empty() && !founders[..index].contains(name)),
+            "cluster.founders",
+            "expected distinct node names",
+        );
+        expect(
+            founders.is_empty() || !seeds.is_empty() || !known(&["cluster.seeds"]),
+            "cluster.founders",
+            "cluster.seeds is empty: expected the membership address of at least one node",
+        );
         expect(
             self.cluster.size() == 1 || !seeds.is_empty() || !known(&["cluster.seeds"]),
             "cluster.expected-size",

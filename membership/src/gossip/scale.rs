@@ -27,6 +27,7 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
         former_peers: Vec::new(),
         seeds: (0..3).map(|seed| address(seed).to_string()).collect(),
         expected_size: 3,
+        founders: Vec::new(),
         listen: at,
         advertise: None,
         peer_address: at,

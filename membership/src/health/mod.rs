@@ -26,7 +26,7 @@ use crate::gossip::Gossip;
 use gauge::Gauge;
 use loss::Exchanges;
 use paths::Paths;
-use scheduling::{Delays, RunQueue};
+use scheduling::{RunQueue, SchedulingWindow};
 use staleness::Staleness;
 
 const PERIOD: Duration = Duration::from_micros(Monitor::PERIOD);
@@ -158,12 +158,12 @@ pub(crate) async fn run(core: Arc<Core>) {
     warren_tasks::spawn("path-probes", paths::probe_all(core.clone()));
     let (mut monitor, mut published) = (Monitor::default(), Report::default());
     let mut run_queue = RunQueue::default();
-    let mut delays = Delays::default();
+    let mut scheduling_window = SchedulingWindow::default();
     let mut staleness = Staleness::default();
     let mut due = clock::tick(PERIOD).deadline();
     loop {
         tokio::time::sleep_until(due).await;
-        let scheduling = delays.sample(run_queue.take_wait().max(due.elapsed()));
+        let scheduling = scheduling_window.sample(run_queue.take_wait().max(due.elapsed()));
         // Set now, so that a pause during the observation makes the next one late.
         due = clock::tick(PERIOD).deadline();
         let (own, before) = (measure(&core, gossip, scheduling), core.health.latest());

@@ -49,11 +49,11 @@ fn total_wait(statistics: &File) -> Option<Duration> {
     nanos.parse().ok().map(Duration::from_nanos)
 }
 
-/// The delays of the last observations, in microseconds.
+/// The scheduling delays of the last observations, in microseconds.
 #[derive(Debug, Default)]
-pub(super) struct Delays(VecDeque<u64>);
+pub(super) struct SchedulingWindow(VecDeque<u64>);
 
-impl Delays {
+impl SchedulingWindow {
     /// Adds the delay of one observation.
     pub(super) fn sample(&mut self, delay: Duration) -> SchedulingDelay {
         self.0.truncate(WINDOW - 1);
@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn only_repeated_pauses_recur_and_all_are_forgotten() {
-        let mut delays = Delays::default();
-        let mut sample = |micros| delays.sample(Duration::from_micros(micros));
+        let mut window = SchedulingWindow::default();
+        let mut sample = |micros| window.sample(Duration::from_micros(micros));
         assert_eq!([900, 1, 1, 700, 1, 1, 800].map(|micros| sample(micros).recurring), [0, 0, 1, 1, 1, 1, 700]);
         assert_eq!(sample(1).longest, 900);
         assert_eq!([1; WINDOW].map(sample).last(), Some(&SchedulingDelay { longest: 1, recurring: 1 }));

@@ -37,6 +37,7 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
             former_peers: Vec::new(),
             seeds: Vec::new(),
             expected_size: 1,
+            founders: Vec::new(),
             listen: address,
             advertise: None,
             peer_address: address,

@@ -68,6 +68,7 @@ pub(crate) fn config(name: &str) -> MembershipConfig {
         former_peers: Vec::new(),
         seeds: Vec::new(),
         expected_size: 1,
+        founders: Vec::new(),
         listen: any,
         advertise: None,
         peer_address: any,

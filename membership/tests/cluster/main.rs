@@ -439,6 +439,23 @@ async fn a_graceful_shutdown_delays_no_other_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stopping_catalog_leader_hands_over() {
+    // After an ordinary election, a proposal would wait for the former leader's lease, and time out.
+    let mut cluster = Cluster::with(3, Timing { lease: 2 * TIMEOUT, ..Timing::default() }).await;
+    let leaving = cluster.raft_leader().await;
+    let live = cluster.nodes[leaving].membership().live();
+    eventually("three live nodes", || live.borrow().len() == 3).await;
+    let other = cluster.nodes[(leaving + 1) % 3].membership().clone();
+    let write = async {
+        for number in 0..20 {
+            other.propose(vhost(&format!("during-{number}"))).await.unwrap();
+        }
+    };
+    tokio::join!(write, cluster.nodes[leaving].shutdown());
+    other.propose(vhost("after")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn refusals_reach_the_proposer() {
     let cluster = Cluster::of(1).await;
     let delete = Command::DeleteVhost { name: "none".to_owned() };

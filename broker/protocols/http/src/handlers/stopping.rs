@@ -63,7 +63,7 @@ pub(crate) async fn stoppable(api: Api) -> Response {
         return failed(WOULD_LOSE_MAJORITY, json!({}));
     }
     let bypassed = bypassed(&api).await;
-    let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
+    let live = staying_nodes(&api);
     let here = api.cluster.process().node;
     let awaits_mirrors = api.cluster.catalog().queues().any(|queue| awaits_mirror(queue, here, &live, &bypassed));
     if awaits_mirrors { failed(WOULD_LOSE_COPY, json!({})) } else { ok().into_response() }
@@ -89,10 +89,19 @@ fn awaits_mirror((id, queue): (QueueId, &Queue), here: NodeId, live: &BTreeSet<N
     })
 }
 
-/// The number of the catalog's voters, and of those besides this node that are alive.
+/// The live nodes that have not begun to stop. A stop may take minutes, and cannot be cancelled.
+fn staying_nodes(api: &Api) -> BTreeSet<NodeId> {
+    let live = api.cluster.live().into_iter().map(|process| process.node);
+    let catalog = api.cluster.catalog();
+    live.filter(|node| catalog.node(*node).is_none_or(|node| !node.stopping)).collect()
+}
+
+/// The number of the catalog's voters, and of those besides this node that are alive and not stopping.
 fn count_voters(api: &Api, nodes: &[NodeRow]) -> (usize, usize) {
     let voters = nodes.iter().filter(|node| ["leader", "follower"].contains(&node.raft.as_str()));
-    (voters.clone().count(), voters.filter(|node| node.alive && node.name != api.cluster.name()).count())
+    let catalog = api.cluster.catalog();
+    let stays = |row: &NodeRow| row.alive && catalog.node_named(&row.name).is_none_or(|node| !node.stopping);
+    (voters.clone().count(), voters.filter(|node| stays(node) && node.name != api.cluster.name()).count())
 }
 
 /// Whether the other nodes can continue without this node: they have a majority, and all of each queue.
@@ -103,7 +112,7 @@ pub(crate) async fn critical(user: User, api: Api) -> Response {
     }
     let (voters, others) = count_voters(&api, &nodes);
     let bypassed = bypassed(&api).await;
-    let live: BTreeSet<NodeId> = api.cluster.live().into_iter().map(|process| process.node).collect();
+    let live = staying_nodes(&api);
     let catalog = api.cluster.catalog();
     let Some(here) = catalog.node_named(api.cluster.name()).map(warren_catalog::Node::id) else {
         return ok().into_response();
