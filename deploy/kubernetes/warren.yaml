@@ -60,6 +60,7 @@ metadata:
   labels: {app.kubernetes.io/name: warren}
 spec:
   serviceName: warren-nodes
+  # Run `warren node decommission` for the last pods before you lower this number.
   replicas: 3
   selector:
     matchLabels: {app.kubernetes.io/name: warren}
@@ -124,8 +125,9 @@ spec:
             - {name: WARREN_KAFKA__ADVERTISED_HOST, value: "$(WARREN_NODE__NAME).warren-nodes.$(NAMESPACE).svc"}
             - {name: WARREN_STREAM__ADVERTISED_HOST, value: "$(WARREN_NODE__NAME).warren-nodes.$(NAMESPACE).svc"}
             - {name: WARREN_CLUSTER__SEEDS, value: '["warren-nodes:7200"]'}
-            # The number of nodes that form the cluster. It must be a majority of the first `replicas`.
-            - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "3"}
+            # The pods of the first installation. No cluster forms without them, so pods that are added
+            # during an outage wait. Do not change this list when you scale: that would start a rollout.
+            - {name: WARREN_CLUSTER__FOUNDERS, value: '["warren-0", "warren-1", "warren-2"]'}
             - {name: WARREN_CLUSTER__SECRET_FILE, value: /etc/warren/secret}
             - {name: WARREN_NODE__STOP_WAIT, value: "5m"}
             - name: WARREN_USERS__DEFAULT_USER

@@ -5,6 +5,8 @@ auth: {existingSecret: credentials}
 config: |
   [amqp]
   channel-max = 9
+  # The chart overrides this.
+  listen = "127.0.0.1:5000"
 policy: |
   [[policy]]
   name = "from-the-chart"
@@ -22,6 +24,7 @@ webMqtt: {enabled: true}
 stomp: {enabled: true}
 webStomp: {enabled: true, origins: ["https://shop.example"]}
 persistence: {size: 1Gi, storageClass: fast}
+serviceAccountName: broker
 separateMachines: false
 nodeSelector: {disk: ssd}
 tolerations:

@@ -3,14 +3,16 @@
 import concurrent.futures
 import os
 import pathlib
+import re
+import threading
 import time
 import unittest.mock
 
 import yaml
 from tests.drop_in import certificates
 from tests.drop_in.engine.containers import TIMEOUT, Network, eventually
-from tests.drop_in.engine.kubernetes import NAMESPACE
-from tests.drop_in.support import PORTS, TLS_PORTS, Case, api, connect, publish, receive
+from tests.drop_in.engine.kubernetes import NAMESPACE, StatefulSet
+from tests.drop_in.support import PORTS, REPOSITORY, TLS_PORTS, Case, api, connect, publish, receive
 
 RENDERED = pathlib.Path(os.environ["RENDERED"])
 
@@ -70,7 +72,7 @@ class Chart(Case):
             for ordinal in range(3):
                 cluster.create(ordinal)
             for pod in cluster.pods.values():
-                pod.wait_for_log("found 1 of 3 nodes")
+                pod.wait_for_log("found 1 of 3 nodes" if pod is cluster.pods[0] else "start warren-0")
                 self.assertFalse(cluster.passes(pod, cluster.container["readinessProbe"]))
         self.network.publish_names()
         cluster.up()
@@ -97,14 +99,6 @@ class Chart(Case):
             cluster.up().delete(ordinal)
         self.assertEqual(receive(cluster.up().pods[0], "orders", login=login), b"kept")
 
-    def test_the_defaults_form_a_cluster_that_can_grow(self):
-        cluster = self.apply((RENDERED / "default.yaml").read_text()).up()
-        login = ("admin", cluster.data("Secret", "warren")["password"])
-        self.wait_for_cluster(cluster.pods.values(), login)
-        cluster.spec["replicas"] = 4
-        self.wait_for_cluster(cluster.up().pods.values(), login)
-        self.pass_message(cluster.pods[0], cluster.pods[3], login=login)
-
     def test_a_pod_starts_with_the_credentials_of_an_unreachable_bucket(self):
         keys = secret("bucket", {"credentials": "[default]\naws_access_key_id = id\naws_secret_access_key = key\n"})
         cluster = self.apply((RENDERED / "archive.yaml").read_text() + keys).up()
@@ -126,3 +120,98 @@ class Chart(Case):
         listeners = {it["protocol"]: it["port"] for it in api(node, "overview", login)["listeners"]}
         for name, ports in (("mqtt", [1883, 8883, 15675, 15676]), ("stomp", [61613, 61614, 15674, 15673])):
             self.assertEqual([listeners.get(it) for it in (name, f"{name}/ssl", f"http/web-{name}", f"https/web-{name}")], ports)
+
+
+class Operations(Case):
+    """The manual's procedures, with real nodes. control_plane.py checks how Helm and Kubernetes carry them out."""
+
+    LOGIN = ("admin", "existing")
+    CLUSTER_SECRET = os.urandom(22).hex()
+
+    def load(self, file: pathlib.Path) -> StatefulSet:
+        """All manifests get the same Secret, as in an upgrade."""
+        credentials = {"user": self.LOGIN[0], "password": self.LOGIN[1], "secret": self.CLUSTER_SECRET}
+        return self.apply(file.read_text() + secret("warren", credentials))
+
+    def install(self, file: pathlib.Path) -> StatefulSet:
+        cluster = self.load(file).up()
+        self.wait_for_cluster(cluster.pods.values(), self.LOGIN)
+        publish(cluster.pods[0], "orders", b"kept", login=self.LOGIN)
+        return cluster
+
+    def check_complete(self, cluster: StatefulSet) -> None:
+        self.wait_for_cluster(cluster.up().pods.values(), self.LOGIN)
+        self.assertEqual(receive(cluster.pods[max(cluster.pods)], "orders", login=self.LOGIN), b"kept")
+
+    def check_empty_pods_wait(self, cluster: StatefulSet, ordinals: list[int], reason: str) -> None:
+        for ordinal in ordinals:
+            cluster.create(ordinal)
+        for pod in cluster.pods.values():
+            pod.wait_for_log(reason)
+            self.assertFalse(cluster.passes(pod, cluster.container["readinessProbe"]))
+        self.check_complete(cluster)
+
+    def test_the_template_does_not_depend_on_replicas(self):
+        expected = self.load(RENDERED / "default.yaml").spec["template"]
+        for replicas in (1, 5, 9):
+            self.assertEqual(self.load(RENDERED / f"replicas-{replicas}.yaml").spec["template"], expected)
+
+    def test_pods_from_kubectl_scale_wait_for_a_single_pod(self):
+        cluster = self.install(RENDERED / "replicas-1.yaml")
+        cluster.lose_power()
+        cluster.spec["replicas"] = 3
+        self.check_empty_pods_wait(cluster, [1, 2], "start warren-0")
+
+    def test_an_empty_majority_of_the_chart_forms_no_cluster(self):
+        cluster = self.install(RENDERED / "default.yaml")
+        cluster.lose_power()
+        cluster.delete_claims(0)
+        self.check_empty_pods_wait(self.load(RENDERED / "replicas-5.yaml"), [0, 3, 4], "found 3 of 5 nodes")
+
+    def test_an_empty_majority_of_the_manifest_forms_no_cluster(self):
+        cluster = self.install(REPOSITORY / "deploy/kubernetes/warren.yaml")
+        cluster.lose_power()
+        cluster.delete_claims(0)
+        cluster.spec["replicas"] = 5
+        self.check_empty_pods_wait(cluster, [0, 3, 4], "start warren-1 and warren-2")
+
+    def test_scale_down_and_up_again(self):
+        cluster = self.install(RENDERED / "replicas-5.yaml")
+        manual = (REPOSITORY / "docs/getting-started/install.md").read_text()
+        command = re.search(r"kubectl exec warren-0 -- (warren node decommission .*)", manual)[1].replace("SECRET", self.LOGIN[1])
+
+        def restart_after_exit(ordinal: int) -> None:
+            """The kubelet restarts a container immediately, and backs off after its second exit."""
+            cluster.pods[ordinal].wait()
+            with kubelet:
+                cluster.kill(ordinal)
+                cluster.create(ordinal)
+            cluster.pods[ordinal].wait()
+
+        kubelet = threading.Lock()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            restarts = pool.map(restart_after_exit, (3, 4))
+            cluster.pods[0].exec(*command.split())
+            list(restarts)
+        for ordinal in (3, 4):
+            cluster.kill(ordinal)
+            cluster.delete_claims(ordinal)
+        self.wait_for_cluster(cluster.pods.values(), self.LOGIN)
+        self.check_complete(cluster)
+
+    def test_every_pod_reaches_the_primary_before_and_after_a_failover(self):
+        cluster = self.install(RENDERED / "primary-backup.yaml")
+
+        def check_primary(name: str, in_sync: int) -> None:
+            def leads() -> bool:
+                queue = api(cluster.pods[2], "queues/%2F/orders", self.LOGIN)
+                return (queue.get("leader") or "").endswith(name) and len(queue["in_sync"]) == in_sync
+
+            eventually(f"{name} is the primary", leads)
+            for pod in cluster.pods.values():
+                cluster.wait_until_ready(pod)
+                self.pass_message(pod, login=self.LOGIN)
+
+        check_primary("warren-0", in_sync=2)
+        cluster.kill(0)
+        check_primary("warren-1", in_sync=1)

@@ -18,14 +18,16 @@ from tests.support.cluster import eventually
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 RELEASE_0_3_0 = "1ce3825"
+RELEASE_0_5_0 = "43ae9caf"
 TIMEOUT = 180
 CHART = "deploy/helm/warren --set image.repository=warren"
+UPGRADES = "operations/upgrades.md"
 FORBIDDEN = "Forbidden: updates to statefulset spec for fields other than"
 
 
-def upgrade_steps() -> list[str]:
-    """The manual's commands for Helm, and those for the manifest."""
-    section = (REPOSITORY / "docs/operations/upgrades.md").read_text().split("## Upgrade on Kubernetes\n")[1].split("\n## ")[0]
+def manual_steps(heading: str, page: str = "getting-started/install.md") -> list[str]:
+    """The blocks of commands between a heading of the manual and the next one."""
+    section = (REPOSITORY / "docs" / page).read_text().split(f"# {heading}\n")[1].split("\n##")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 
@@ -33,11 +35,11 @@ class ControlPlane(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.earlier, token = cls.directory / "earlier", secrets.token_hex()
+        cls.release_0_3_0 = cls.extract(RELEASE_0_3_0)
+        cls.release_0_5_0 = cls.extract(RELEASE_0_5_0)
+        token = secrets.token_hex()
         # Nothing of the user's own Kubernetes or proxy settings may apply.
         cls.environment = {"PATH": os.environ["PATH"], "HOME": str(cls.directory), "KUBECONFIG": str(cls.directory / "kubeconfig")}
-        cls.earlier.mkdir()
-        subprocess.run(f"git archive {RELEASE_0_3_0} deploy | tar --extract --directory {cls.earlier}", shell=True, cwd=REPOSITORY, check=True)
         (cls.directory / "tokens").write_text(f"{token},admin,admin,system:masters\n")
         cls.shell("openssl genrsa -out accounts.pem 2048", cls.directory)
         cls.serve("etcd --data-dir etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379")
@@ -51,7 +53,14 @@ class ControlPlane(unittest.TestCase):
                   "kubectl config set-context test --cluster test --user test\nkubectl config use-context test", cls.directory)
         eventually("the API server is ready", lambda: cls.attempt("kubectl get --raw /readyz").returncode == 0, TIMEOUT)
         cls.serve("kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false "
-                  "--controllers statefulset,garbagecollector,serviceaccount")
+                  "--controllers statefulset,garbagecollector,serviceaccount,pvc-protection")
+
+    @classmethod
+    def extract(cls, revision: str) -> pathlib.Path:
+        directory = cls.directory / revision
+        directory.mkdir()
+        subprocess.run(f"git archive {revision} deploy | tar --extract --directory {directory}", shell=True, cwd=REPOSITORY, check=True)
+        return directory
 
     @classmethod
     def serve(cls, command: str) -> None:
@@ -91,8 +100,8 @@ class ControlPlane(unittest.TestCase):
         patch = json.dumps({"status": {"phase": "Running", "conditions": [condition]}})
         self.shell(f"kubectl patch pod {pod} --subresource status --type merge --patch '{patch}'")
 
-    def start_pods(self) -> None:
-        for pod in ("warren-0", "warren-1", "warren-2"):
+    def start_pods(self, replicas: int = 3) -> None:
+        for pod in (f"warren-{ordinal}" for ordinal in range(replicas)):
             self.await_pod(pod)
             self.report(pod)
 
@@ -128,7 +137,7 @@ class ControlPlane(unittest.TestCase):
         self.await_pod("warren-1", replaces=self.lose_first_machine()["warren-1"])
 
     def test_the_chart_of_0_3_0_recreates_no_pod_while_the_first_is_down(self):
-        self.shell(f"helm install warren {CHART}", self.earlier)
+        self.shell(f"helm install warren {CHART}", self.release_0_3_0)
         self.start_pods()
         pods = self.lose_first_machine()
         del pods["warren-1"]
@@ -143,10 +152,12 @@ class ControlPlane(unittest.TestCase):
         self.shell("kubectl rollout restart statefulset warren")
         self.await_pod("warren-2", replaces=last)
 
-    def test_external_services_are_accepted(self):
+    def test_external_services_and_the_service_account_are_accepted(self):
         values = "--values tests/drop_in/chart-values.yaml --set replicas=3,podMonitor.enabled=false"
+        self.shell("kubectl create serviceaccount broker")
         self.shell(f"helm install warren {CHART} {values}\nhelm upgrade warren {CHART} {values} --set external.type=NodePort")
         self.await_pod("warren-2")
+        self.assertEqual(self.objects("pods")["warren-2"]["spec"]["serviceAccountName"], "broker")
         service = self.objects("services")["warren-2-external"]["spec"]
         self.assertEqual([port["nodePort"] for port in service["ports"]], [30104, 30105])
         self.assertLessEqual(service["selector"].items(), self.objects("pods")["warren-2"]["metadata"]["labels"].items())
@@ -156,9 +167,9 @@ class ControlPlane(unittest.TestCase):
         self.await_pod("warren-2")
 
     def test_upgrade_and_roll_back_the_chart(self):
-        self.shell(f"helm install warren {CHART}", self.earlier)
+        self.shell(f"helm install warren {CHART}", self.release_0_3_0)
         self.start_pods()
-        steps = upgrade_steps()[0]
+        steps = manual_steps("From a release before 0.4.0", UPGRADES)[0]
         deletion, upgrade = steps.splitlines()
         self.assertIn(FORBIDDEN, self.attempt(upgrade).stderr)
         self.check_rollout(steps, "Parallel")
@@ -166,8 +177,92 @@ class ControlPlane(unittest.TestCase):
 
     def test_upgrade_the_manifest(self):
         self.shell("kubectl create secret generic warren --from-literal=user=admin\n"
-                   "kubectl apply --filename deploy/kubernetes/warren.yaml", self.earlier)
+                   "kubectl apply --filename deploy/kubernetes/warren.yaml", self.release_0_3_0)
         self.start_pods()
-        steps = upgrade_steps()[1]
+        steps = manual_steps("From a release before 0.4.0", UPGRADES)[1]
         self.assertIn(FORBIDDEN, self.attempt(steps.splitlines()[1]).stderr)
         self.check_rollout(steps, "Parallel")
+
+    def test_upgrade_the_chart_of_0_5_0_and_roll_back(self):
+        self.shell(f"helm install warren {CHART} --set config=good", self.release_0_5_0)
+        self.start_pods()
+        self.check_rollout(manual_steps("Upgrade on Kubernetes", UPGRADES)[0], "Parallel")
+        self.assertEqual(self.config_of("warren-0"), "good")
+        self.shell("kubectl delete configmap warren")
+        self.check_rollout("helm rollback warren 1", "Parallel")
+        self.assertEqual(self.config_of("warren-0"), "good")
+
+    def test_upgrade_the_manifest_of_0_5_0(self):
+        apply = "kubectl apply --filename deploy/kubernetes/warren.yaml"
+        self.shell(f"kubectl create secret generic warren --from-literal=user=admin\n{apply}", self.release_0_5_0)
+        self.start_pods()
+        self.check_rollout(apply, "Parallel")
+
+    def config_of(self, pod: str) -> str:
+        """The warren.toml that a pod would read if it started now."""
+        [volume] = [it for it in self.objects("pods")[pod]["spec"]["volumes"] if it["name"] == "config"]
+        files = {}
+        for source in volume.get("projected", {}).get("sources", [volume]):
+            files |= self.objects("configmaps")[source["configMap"]["name"]]["data"]
+        return files["warren.toml"]
+
+    def check_bad_config(self, installed_from: pathlib.Path) -> None:
+        self.shell(f"helm install warren {CHART} --set config=good", installed_from)
+        self.start_pods()
+        for config in ("bad", "worse"):
+            last = self.ids()["warren-2"]
+            self.shell(f"helm upgrade warren {CHART} --set config={config}")
+            self.await_pod("warren-2", replaces=last)
+            self.assertEqual([self.config_of(f"warren-{ordinal}") for ordinal in range(3)], ["good", "good", config])
+        pods = self.ids()
+        self.shell("helm rollback warren 1")
+        self.await_pod("warren-2", replaces=pods["warren-2"])
+        self.assertEqual([self.config_of(pod) for pod in pods], ["good"] * 3)
+
+    def test_a_bad_config_reaches_only_the_replaced_pod(self):
+        self.check_bad_config(REPOSITORY)
+
+    def test_a_bad_config_does_not_reach_the_pods_of_0_5_0(self):
+        self.check_bad_config(self.release_0_5_0)
+
+    def test_scaling_restarts_no_pod_and_stops_no_member(self):
+        self.shell(f"helm install warren {CHART}")
+        self.start_pods()
+        pods = self.ids()
+        scale_up, removal = manual_steps("Scale")
+        _decommission, scale_down = removal.split("\n", 1)
+        self.shell(scale_up)
+        self.start_pods(5)
+        self.assertIn("run `warren node decommission warren-3 warren-4` first", self.attempt(scale_down).stderr)
+        for decommissioned in ("warren-3", "warren-4"):
+            self.report(decommissioned, is_ready=False)
+        self.shell(scale_down)
+        eventually("three pods remain", lambda: len(self.ids()) == 3, TIMEOUT)
+        self.assert_pods_stay(pods)
+        self.assertEqual(len(self.ids("pvc")), 3)
+
+    def test_helm_takes_replicas_over_from_kubectl(self):
+        self.shell(f"helm install warren {CHART}\nkubectl scale statefulset warren --replicas 4")
+        self.start_pods(4)
+        self.assertIn("would stop members", self.attempt(f"helm upgrade warren {CHART} --force-conflicts").stderr)
+        self.assertIn("conflict", self.attempt(manual_steps("Scale")[0]).stderr)
+        self.shell(manual_steps("Resolve a conflict with kubectl")[0])
+        self.shell(f"helm upgrade warren {CHART} --set replicas=6")
+        self.await_pod("warren-5")
+
+    def test_correct_a_first_installation(self):
+        self.shell(f"helm install warren {CHART} --set image.tag=wrong")
+        self.await_pod("warren-2")
+        pods = self.ids()
+        self.shell(f"helm upgrade warren {CHART} --set image.tag=right")
+        self.await_pod("warren-2", replaces=pods["warren-2"])
+        self.shell(manual_steps("Correct a first installation")[0])
+
+        def images() -> list[str]:
+            return [pod["spec"]["containers"][0]["image"] for pod in self.objects("pods").values()]
+
+        eventually("all pods are corrected", lambda: images() == ["warren:right"] * 3, TIMEOUT)
+
+    def test_the_notes_warn_of_backups_that_reject_clients(self):
+        self.assertIn("WARNING", self.shell(f"helm install warren {CHART} --set-file policy=deploy/primary-backup.toml"))
+        self.assertNotIn("WARNING", self.shell(manual_steps("Use primary-backup")[0]))

@@ -20,6 +20,10 @@ chart=deploy/helm/warren
 values=tests/drop_in/chart-values.yaml
 helm lint --strict "$chart" --values "$values"
 helm template warren "$chart" --set image.repository=warren >"$work/default.yaml"
+for replicas in 1 5 9; do
+    helm template warren "$chart" --set image.repository=warren,replicas=$replicas >"$work/replicas-$replicas.yaml"
+done
+helm template warren "$chart" --set image.repository=warren --set-file policy=deploy/kubernetes/primary-backup.toml >"$work/primary-backup.yaml"
 helm template shop "$chart" --values "$values" >"$work/custom.yaml"
 helm template shop "$chart" --values "$values" --set replicas=3 >"$work/load-balancers.yaml"
 helm template shop "$chart" --values "$values" --set replicas=3,external.type=NodePort,external.host=localhost >"$work/node-ports.yaml"

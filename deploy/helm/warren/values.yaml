@@ -6,7 +6,8 @@ image:
   # Names of Secrets with registry credentials.
   pullSecrets: []
 
-# Number of nodes. A cluster serves while a majority of them is up.
+# Number of nodes. A cluster serves while a majority of them is up, and a new one forms when all are up.
+# Run `warren node decommission` for the last pods before you lower it.
 replicas: 3
 
 # The administrator that is created when the cluster forms. Later changes have no effect.
@@ -18,9 +19,9 @@ auth:
   # required for tools that only render the chart, such as Argo CD: each rendering would generate a new cluster secret.
   existingSecret: ""
 
-# The text of warren.toml. The chart sets the node's name, addresses, seeds and secret, which override this text.
+# The text of warren.toml. The chart sets the node's name, data directory, addresses, seeds and secret, which override this text.
 config: ""
-# The text of a policy file. Nodes apply changes without a restart.
+# The text of a policy file. Nodes apply changes without a restart. Primary-backup needs `clients = "any"`.
 policy: ""
 # Further environment variables, in the format of a container's `env`.
 env: []
@@ -38,8 +39,11 @@ archive:
   region: ""
   # A Secret whose key `credentials` holds an AWS credentials file. Nodes apply changes without a restart.
   secretName: ""
-  # Requests credentials from the platform instead.
+  # Requests credentials from the platform instead, usually those of `serviceAccountName`.
   instanceCredentials: false
+
+# An existing service account for the pods. If empty, the namespace's default.
+serviceAccountName: ""
 
 kafka:
   # Kafka's protocol on port 9092, and with `tls.secretName` also over TLS on port 9093.

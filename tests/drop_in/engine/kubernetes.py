@@ -4,6 +4,7 @@ import base64
 import http.client
 import os
 import re
+import shutil
 
 import yaml
 
@@ -62,6 +63,11 @@ class StatefulSet:
         pod = self.pods.pop(ordinal)
         pod.kill()
         self.network.remove_host(pod.host)
+
+    def delete_claims(self, ordinal: int) -> None:
+        """Deletes the volumes of a pod that does not exist."""
+        for claim in self.spec["volumeClaimTemplates"]:
+            shutil.rmtree(self.network.directory / f"{claim['metadata']['name']}-{self.name}-{ordinal}")
 
     def expose(self, outside: Outside) -> None:
         """Publishes the Services that select one pod: a load balancer under its DNS name, or node ports on localhost."""
@@ -125,6 +131,8 @@ class StatefulSet:
                     value = re.sub(r"\$\((\w+)\)", lambda name: environment[name[1]], text)
                 case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
                     value = self.data("Secret", name)[key]
+                case {"valueFrom": {"configMapKeyRef": {"name": name, "key": key}}}:
+                    value = self.data("ConfigMap", name)[key]
                 case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
                     value = "" if path.startswith("metadata.labels[") else fields[path]
                 case _:

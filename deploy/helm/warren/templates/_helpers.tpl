@@ -7,6 +7,30 @@
 {{- .Values.auth.existingSecret | default (include "warren.name" .) -}}
 {{- end }}
 
+{{- define "warren.configName" -}}
+{{ include "warren.name" . }}-config-{{ sha256sum .Values.config | trunc 10 }}
+{{- end }}
+
+{{/*
+Refuses to remove pods that still serve. Kubernetes would stop all of them at once, even during a rollout, and the cluster
+would still count their votes. The pod of a decommissioned node is not ready.
+*/}}
+{{- define "warren.checkScaleDown" -}}
+{{- $prefix := printf "%s-" (include "warren.name" .) -}}
+{{- $serving := list -}}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items -}}
+{{- $name := dig "metadata" "labels" "statefulset.kubernetes.io/pod-name" "" $pod -}}
+{{- if and (hasPrefix $prefix $name) (ge (trimPrefix $prefix $name | atoi) (int $.Values.replicas)) -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $serving = append $serving $name }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- with join " " $serving -}}
+{{- fail (printf "replicas=%v would stop members of the cluster: run `warren node decommission %s` first, or raise replicas" $.Values.replicas .) -}}
+{{- end -}}
+{{- end }}
+
 {{- define "warren.selector" -}}
 app.kubernetes.io/name: warren
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

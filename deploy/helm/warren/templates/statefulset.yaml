@@ -2,6 +2,7 @@
 {{- $secret := include "warren.secretName" . }}
 {{- $external := .Values.external | default dict }}
 {{- $archive := .Values.archive | default dict }}
+{{- include "warren.checkScaleDown" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,16 +17,18 @@ spec:
   podManagementPolicy: Parallel
   # Mirrors catch up before the next pod is stopped.
   minReadySeconds: 10
+  # Nothing in the template may depend on the number of pods, or scaling would also start a rollout.
   template:
     metadata:
       labels: {{- include "warren.selector" . | nindent 8 }}
-      annotations:
-        # A changed configuration restarts the nodes, one at a time.
-        checksum/config: {{ sha256sum .Values.config | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      # Nodes do not call the Kubernetes API. A platform mounts a separate token for object storage.
       automountServiceAccountToken: false
       # The variables of a Service named warren would be mistaken for options.
       enableServiceLinks: false
@@ -82,6 +85,12 @@ spec:
           {{- end }}
           env:
             - {name: WARREN_CONFIG, value: /etc/warren/config/warren.toml}
+            # The volume, the Services and the probes rely on these, so `config` cannot change them.
+            {{- $fixed := dict "WARREN_NODE__DATA" "/var/lib/warren/data" "WARREN_AMQP__LISTEN" "[::]:5672" "WARREN_HTTP__LISTEN" "[::]:15672" }}
+            {{- range .Values.env }}{{ $fixed = omit $fixed .name }}{{ end }}
+            {{- range $variable, $value := $fixed }}
+            - {name: {{ $variable }}, value: {{ quote $value }}}
+            {{- end }}
             - name: WARREN_NODE__NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             # Pods have this label from Kubernetes 1.35 on. In earlier versions the zone is empty.
@@ -99,8 +108,11 @@ spec:
             - {name: WARREN_MEMBERSHIP__LISTEN, value: "[::]:7200"}
             - {name: WARREN_MEMBERSHIP__ADVERTISE, value: "$(ADDRESS):7200"}
             - {name: WARREN_CLUSTER__SEEDS, value: '["{{ $name }}-nodes:7200"]'}
-            # A majority of the pods forms the cluster, so that two clusters cannot form. Up to five pods share one value.
-            - {name: WARREN_CLUSTER__EXPECTED_SIZE, value: "{{ max (min .Values.replicas 3) (add1 (div .Values.replicas 2)) }}"}
+            # A new cluster needs all pods, so that none forms while a pod with data is down. The founder also covers
+            # pods that were added without Helm.
+            - name: WARREN_CLUSTER__EXPECTED_SIZE
+              valueFrom: {configMapKeyRef: {name: {{ $name }}-cluster, key: replicas}}
+            - {name: WARREN_CLUSTER__FOUNDERS, value: '["{{ $name }}-0"]'}
             - {name: WARREN_CLUSTER__SECRET_FILE, value: /etc/warren/secret/secret}
             - name: WARREN_USERS__DEFAULT_USER
               valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: user}}
@@ -214,7 +226,11 @@ spec:
             {{- end }}
       volumes:
         - name: config
-          configMap: {name: {{ $name }}}
+          projected:
+            sources:
+              # This name changes with the configuration, which restarts the nodes one at a time.
+              - configMap: {name: {{ include "warren.configName" . }}}
+              - configMap: {name: {{ $name }}-cluster}
         # 288 is mode 440: the node reads these files through its group.
         - name: secret
           secret: {secretName: {{ quote $secret }}, defaultMode: 288, items: [{key: secret, path: secret}]}
