@@ -129,5 +129,6 @@ capabilities! {
         Depositions "A deposed leader leaves the in-sync set.",
         LeaderHomes "The catalog records the nodes that leaders were displaced from.",
         ReturnsFirst "Quorum queues of RabbitMQ 4.3 note the order of their returned messages.",
+        VirtualBroker "A Kafka broker ID that every node serves, for Kafka Connect.",
     }
 }

@@ -131,20 +131,18 @@ class Protocols(unittest.TestCase):
             with self.subTest(user):
                 self.assert_amqp_and_stomp_can_retry(user, secret)
                 self.assertRaises(ConnectionError, authenticate, self.kafka_client(), secret, user)
-                self.assertEqual(self.mqtt.login(self.mqtt.open(), login=(user, secret)).reason, 0x88)
+                self.assertRaises(stomp.Closed, self.mqtt.login, self.mqtt.open(), login=(user, secret))
                 client = self.stream_client(log_in=False)
                 client.greet()
                 self.assertEqual(client.authenticate(user, secret), STREAM_INTERNAL_ERROR)
-                with self.assertRaises(PermissionError) as refusal:
-                    amqp10.Client(self.node.port, user, secret)
-                self.assertEqual(refusal.exception.args, (4,))
+                self.assertRaises(EOFError, amqp10.Client, self.node.port, user, secret)
                 self.assertEqual(send("GET", f"{self.node.http}/api/overview", {"Authorization": basic_login(user, secret)})[0], 503)
 
     def test_an_outage_is_not_reported_as_a_forbidden_virtual_host(self):
         self.backend.broken = ("/vhost",)
         self.assert_amqp_and_stomp_can_retry("web", password("web"))
         self.assertRaises(ConnectionError, authenticate, self.kafka_client(), password("web"), "web")
-        self.assertEqual(self.mqtt.login(self.mqtt.open(), login=("web", password("web"))).reason, 0x88)
+        self.assertRaises(stomp.Closed, self.mqtt.login, self.mqtt.open(), login=("web", password("web")))
 
     def test_an_outage_is_not_reported_as_a_missing_permission(self):
         self.backend.broken, login = ("/resource",), ("web", password("web"))
@@ -162,6 +160,8 @@ class Protocols(unittest.TestCase):
         for operation in lambda it: it.receiver(f"/queues/{self.name}"), lambda it: it.sender(None).publish(message):
             with self.subTest("AMQP 1.0"), contextlib.closing(amqp10.Client(self.node.port, *login)) as client:
                 self.assertRaisesRegex(amqp10.Closed, "close.*amqp:connection:forced", operation, client)
+        with self.subTest("AMQP 1.0 management"), contextlib.closing(amqp10.Client(self.node.port, *login)) as client:
+            self.assertEqual(client.request("DELETE", f"/queues/{self.name}")[0], 503)
         with self.subTest("STOMP"):
             (client := self.stomp_client()).login(login="web", passcode=password("web"))
             self.assertEqual(client.call("SEND", destination="/queue/new").headers["message"], "internal_error")

@@ -1,20 +1,34 @@
-"""Temporary conditions get errors that the clients of Kafka and of the stream protocol retry."""
+"""Temporary conditions get errors that clients retry."""
 
 import contextlib
 import os
+import select
 import signal
 import unittest
 
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
+from tests.amqp10 import wire as amqp10
 from tests.kafka.differential.program import errors
 from tests.kafka.groups import answered, coordinator, retried
 from tests.kafka.harness import KafkaCluster
-from tests.kafka.test_tools import call
+from tests.kafka.test_tools import call, receive, send
 from tests.kafka.wire import Client, batch, record
+from tests.mqtt import packets
+from tests.mqtt.brokers import Scope
+from tests.mqtt.client import Disconnected
 from tests.stream import wire as stream
-from tests.support.cluster import TIMEOUT, eventually, freeze, in_background
+from tests.support.cluster import TIMEOUT, eventually, freeze, in_background, in_sync
 
 REQUEST_TIMED_OUT, STREAM_NOT_AVAILABLE = 7, 6
+TRANSACTIONAL = 0x10
+CONNECT = {"client.id": "connect-shared-admin"}
+
+
+def await_lapse(client: Client) -> None:
+    """Waits until the client's node has no lease."""
+    unknown = lambda: call(client, "Metadata", 9, topics=[{"name": "unknown"}], allow_auto_topic_creation=False)
+    eventually("without a lease", lambda: errors(unknown()) == {"LEADER_NOT_AVAILABLE"})
 
 
 class WithoutLease(unittest.TestCase):
@@ -42,6 +56,9 @@ class WithoutLease(unittest.TestCase):
             group = {"group_id": "billing", "topics": [{"name": topic, "partition_indexes": [0]}], **member}
             self.assertEqual(errors(call(self.kafka, "OffsetFetch", 9, groups=[group])), {"COORDINATOR_LOAD_IN_PROGRESS"})
 
+    def test_a_member_is_sent_to_another_coordinator(self):
+        self.assertEqual(errors(call(self.kafka, "SyncGroup", 3, group_id="billing", member_id="m")), {"NOT_COORDINATOR"})
+
     def test_an_unknown_topic_may_exist(self):
         self.assertEqual(errors(call(self.kafka, "Metadata", 9, topics=[{"name": "unknown"}])), {"LEADER_NOT_AVAILABLE"})
 
@@ -56,6 +73,74 @@ class WithoutLease(unittest.TestCase):
                    for client, name in zip(self.streams[1:], ("query_offset", "query_sequence"), strict=True)]
         for query in queries:
             self.assertRaises(stream.Closed, query.result, TIMEOUT)
+
+
+class Outages(unittest.TestCase):
+    def test_a_commit_waits_for_the_lease(self):
+        cluster = self.enterContext(KafkaCluster())
+        cluster.create("orders")
+        node = cluster.nodes[0]
+        client = self.enterContext(Client(cluster.address(node)))
+        call(client, "Metadata", 9, topics=[])
+        for other in cluster.others(node):
+            other.kill()
+        await_lapse(client)
+        topics = [{"name": "orders", "partitions": [{"partition_index": 0, "committed_offset": 1}]}]
+        sent = send(client, "OffsetCommit", 8, group_id="billing", generation_id_or_member_epoch=-1, topics=topics)
+        self.assertEqual(select.select([client.socket], [], [], 0.5)[0], [])
+        self.assertEqual(errors(receive(client, sent)), {"NOT_COORDINATOR"})
+
+    def test_a_transactional_id_is_unknown_only_to_a_node_with_a_lease(self):
+        cluster = self.enterContext(KafkaCluster())
+        cluster.create("orders")
+        node = cluster.leader("orders")
+        client = self.enterContext(Client(cluster.address(node)))
+        records = batch(record(0), producer=(1, 0, 0), attributes=TRANSACTIONAL)
+        data = [{"name": "orders", "partition_data": [{"index": 0, "records": records}]}]
+        produce = lambda: errors(call(client, "Produce", 12, transactional_id="biller", acks=-1, timeout_ms=1000, topic_data=data))
+        self.assertEqual(produce(), {"INVALID_PRODUCER_ID_MAPPING"})
+        for other in cluster.others(node):
+            other.kill()
+        await_lapse(client)
+        self.assertEqual(produce(), {"NOT_ENOUGH_REPLICAS"})
+
+
+class WithoutLeader(unittest.TestCase):
+    """The only replica of a queue is on a dead node."""
+
+    @classmethod
+    def setUpClass(cls):
+        cluster = cls.enterClassContext(KafkaCluster('mqtt.listen="127.0.0.1:0"', 'amqp.queue-timeout="2s"', 'replication.confirm-timeout="1s"'))
+        cluster.put("/api/queues/%2F/lost", {"durable": True, "arguments": {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}})
+        cluster.put("/api/bindings/%2F/e/amq.topic/q/lost", {"routing_key": "lost"}, "POST")
+        leader = cluster.named(eventually("led", in_sync(cluster.nodes[0], "lost", 1))["leader"])
+        cls.node = cluster.others(leader)[0]
+        cluster.create("config", 3)
+        connect = AdminClient(cluster.config(CONNECT))
+        cls.leaders = {it.leader for it in connect.list_topics("config", TIMEOUT).topics["config"].partitions.values()}
+        cls.dead_port = leader.listener("kafka")
+        leader.kill()
+        eventually("without a leader", lambda: not cls.node.queue("lost")["leader"])
+
+    def test_mqtt_leaves_the_publish_to_a_session_that_can_resend_it(self):
+        scope = self.enterContext(Scope("scope", packets.V5, [self.node.listener("mqtt")]))
+        self.assertEqual(scope.connect().try_publish("lost"), 0x83)
+        self.assertRaises(Disconnected, scope.session().try_publish, "lost")
+
+    def test_kafka_connect_still_finds_its_cached_leaders(self):
+        connect = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.node.listener('kafka')}", "log_level": 0} | CONNECT)
+        brokers = lambda: answered(lambda: connect.list_topics(timeout=TIMEOUT)).brokers
+        eventually("omitted", lambda: all(it.port != self.dead_port for it in brokers().values()))
+        self.assertLessEqual(self.leaders, set(brokers()))
+
+    def test_amqp10_keeps_the_connection(self):
+        client = self.enterContext(contextlib.closing(amqp10.Client(self.node.port)))
+        with self.assertRaises(amqp10.Closed) as closed:
+            client.receiver("/queues/lost")
+        self.assertEqual(closed.exception.args, ("detach", "amqp:internal-error"))
+        self.assertIn("noproc", closed.exception.description)
+        client.send_request("DELETE", "/queues/lost/messages")
+        self.assertIn("amqp:internal-error", client.pair[0].closed())
 
 
 class Transactions(unittest.TestCase):

@@ -170,6 +170,17 @@ class OneNode(unittest.TestCase):
         self.expect("0", "1")
         eventually("deleted", lambda: not self.vhost.get("parameters/shovel"))
 
+    def test_an_undecodable_position_stops_the_shovel(self):
+        self.publish("old")
+        position = {"component": "shovel-position", "vhost": self.vhost.name, "name": "copy", "value": {"position": "damaged"}}
+        self.node.put("/api/definitions", {"parameters": [position]}, "POST")
+        self.vhost.set_shovel("copy", COPY | FIRST)
+        eventually("reported", lambda: "cannot read the stored position" in str(self.vhost.get("shovels")))
+        stop(self.vhost)
+        start(self.vhost, FIRST)
+        self.publish("new")
+        self.expect("old", "new")
+
     def test_a_backup_has_the_position(self):
         self.publish("old")
         start(self.vhost, {})

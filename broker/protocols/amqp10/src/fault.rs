@@ -90,10 +90,23 @@ impl From<ChannelError> for Fault {
         match error {
             ChannelError::Operation(error) => error.into(),
             ChannelError::CatalogUnavailable(_) => Self::unavailable(error),
-            ChannelError::QueueTimeout => Self::link(condition::INTERNAL_ERROR, error),
+            // Without this word, the recovery of RabbitMQ's Java client abandons the consumer.
+            ChannelError::QueueTimeout => Self::link(condition::INTERNAL_ERROR, format_args!("{error} (noproc)")),
             ChannelError::QueueDeleted(_) => Self::link(condition::NOT_FOUND, error),
             ChannelError::ExclusiveUse(_) => Self::link(condition::RESOURCE_LOCKED, error),
             _ => Self::link(condition::PRECONDITION_FAILED, error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unavailable_catalog_makes_the_client_reconnect() {
+        let fault = Fault::from(ChannelError::CatalogUnavailable("no majority".to_owned()));
+        assert_eq!(fault.scope, Scope::Connection);
+        assert_eq!(fault.error.condition.0, condition::CONNECTION_FORCED);
     }
 }

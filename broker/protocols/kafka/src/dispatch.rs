@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use warren_kafka::frame::Header;
 use warren_kafka::{Api, ErrorCode, messages as m};
 
@@ -120,12 +121,13 @@ pub(crate) fn decode<A: Api>(header: &Header, rest: Bytes) -> Result<A, Fault> {
 }
 
 /// Decodes a frame of a logged-in client. Nothing runs until the job is polled.
-pub(crate) fn job(session: &Arc<Session>, frame: Bytes) -> Result<Job, Fault> {
+pub(crate) fn job(session: &Arc<Session>, frame: Bytes, arrival: Instant) -> Result<Job, Fault> {
     let (mut header, rest) = Header::parse(frame)?;
     let call = Call {
         session: Arc::clone(session),
         version: header.version,
         client_id: std::mem::take(&mut header.client_id),
+        arrival,
     };
     Ok(match header.key {
         m::produce::Request::KEY => {

@@ -4,6 +4,7 @@
 //! - `dispatch.rs` lists the APIs; `session.rs` is the state that their handlers share
 //! - `metadata.rs`, `topic_partitions.rs`, `produce.rs`, `fetch/` and `offsets.rs` serve producers and consumers
 //! - `topic_cache.rs` spares their requests the lookups in the catalog
+//! - `virtual_broker.rs` adapts the metadata for Kafka Connect
 //! - `import.rs` appends the records of a migration
 //! - `admission.rs` applies a topic's configuration to produced batches
 //! - `exchange.rs` routes records through exchanges
@@ -32,6 +33,7 @@ mod session;
 mod tests;
 mod topic_cache;
 mod topic_partitions;
+mod virtual_broker;
 
 use std::sync::Arc;
 

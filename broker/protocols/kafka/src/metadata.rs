@@ -6,13 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use warren_broker::operations::{Operations, Partition, Topic};
 use warren_broker::ports::Endpoint;
-use warren_catalog::Verb;
+use warren_catalog::{Capability, Verb};
 use warren_kafka::messages::{create_topics, describe_cluster, metadata};
 use warren_kafka::{ErrorCode, Uuid};
 
 use crate::error::Failure;
 use crate::session::{Call, Session, broker_id, check_visible};
-use crate::{admin, exchange};
+use crate::{admin, exchange, virtual_broker};
 
 /// The bits of Kafka's ACL operations that each permission grants: read; write; and create, delete, alter and alter
 /// configs. Each also grants describe and describe configs.
@@ -37,7 +37,10 @@ fn rack(endpoint: &Endpoint) -> Option<String> {
     Some(endpoint.zone.clone()).filter(|zone| !zone.is_empty())
 }
 
-pub(crate) async fn metadata(Call { session, version, .. }: Call, request: metadata::Request) -> metadata::Response {
+pub(crate) async fn metadata(
+    Call { session, version, client_id, .. }: Call,
+    request: metadata::Request,
+) -> metadata::Response {
     let view = View::new(&session, &request);
     let mut topics = Vec::new();
     match request.topics.as_ref().filter(|named| version > 0 || !named.is_empty()) {
@@ -73,6 +76,9 @@ pub(crate) async fn metadata(Call { session, version, .. }: Call, request: metad
     };
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    if virtual_broker::is_needed_by(&client_id) && session.broker().catalog().supports(Capability::VirtualBroker) {
+        virtual_broker::add(&mut response, broker_id(session.broker().process().node));
     }
     response
 }

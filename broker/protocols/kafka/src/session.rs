@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
+use tokio::time::Instant;
 use warren_broker::authorization::Tag;
 use warren_broker::operations::{Access, Operations, Partition, Topic};
 use warren_broker::ports::{Broker, Endpoint};
@@ -12,6 +13,7 @@ use warren_client_layer::Advertisement;
 use warren_client_layer::context::Context;
 use warren_client_layer::report::ConnectionInfo;
 use warren_client_layer::streams::{Stream, Streams};
+use warren_coordinator::CommitQueue;
 use warren_kafka::{ErrorCode, Uuid};
 use warren_replication::types::NodeId;
 
@@ -30,6 +32,7 @@ pub(crate) struct Session {
     pub(crate) access: Access,
     pub(crate) streams: Streams,
     pub(crate) enlisted: Mutex<Enlisted>,
+    pub(crate) commits: CommitQueue,
     pub(crate) watchdog: Watchdog,
     pub(crate) fetches: FetchSessions,
     pub(crate) topics: Mutex<TopicCache>,
@@ -41,6 +44,8 @@ pub(crate) struct Call {
     pub(crate) session: Arc<Session>,
     pub(crate) version: i16,
     pub(crate) client_id: String,
+    /// When the request was read. It may have waited behind others since.
+    pub(crate) arrival: Instant,
 }
 
 /// A node's broker ID. It has 30 bits, because the Java client uses the IDs above for its connections to coordinators.
@@ -59,6 +64,7 @@ impl Session {
             access,
             streams: context.streams(),
             enlisted: Mutex::default(),
+            commits: CommitQueue::default(),
             watchdog: Watchdog::default(),
             fetches: FetchSessions::default(),
             owner: context.owner(),

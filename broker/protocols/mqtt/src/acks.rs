@@ -81,10 +81,11 @@ impl Acks {
         }
     }
 
-    /// A full queue has rejected the publish with this tag.
-    pub(crate) fn on_full(&mut self, tag: u64) {
+    /// A queue has rejected the publish with this tag.
+    pub(crate) fn on_rejection(&mut self, tag: u64, reason: Reason) {
         if let Some(entry) = self.entry(tag).filter(|entry| entry.is_accepted.is_none()) {
-            (entry.is_accepted, entry.answer.reason) = (Some(false), Reason::QUOTA_EXCEEDED);
+            entry.is_accepted = Some(false);
+            entry.answer.reason = reason;
         }
     }
 

@@ -88,7 +88,7 @@ impl From<OpenError> for Fault {
         let reason = match error {
             OpenError::UnknownVhost(_) | OpenError::AccessRefused(_) => Reason::NOT_AUTHORIZED,
             OpenError::Limit(_) => Reason::QUOTA_EXCEEDED,
-            OpenError::BackendUnavailable(_) => Reason::SERVER_UNAVAILABLE,
+            OpenError::BackendUnavailable(_) => return Self::unavailable(error),
             OpenError::Redirected(_) => Reason::USE_ANOTHER_SERVER,
         };
         Self::new(reason, error)

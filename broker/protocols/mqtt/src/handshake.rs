@@ -56,7 +56,7 @@ pub(crate) async fn open(
         Ok(opened) => Some((driver, Box::new(Session::new(server, wire, opened)))),
         Err(fault) => {
             debug!(%fault, "connection rejected");
-            let reason = if fault.is_unavailable() { Reason::SERVER_UNAVAILABLE } else { fault.reason };
+            let reason = fault.reason;
             let is_violation = matches!(
                 reason,
                 Reason::MALFORMED_PACKET
@@ -64,7 +64,8 @@ pub(crate) async fn open(
                     | Reason::PACKET_TOO_LARGE
                     | Reason::TOPIC_NAME_INVALID
             );
-            if wire.out.is_v5() || !is_violation {
+            // MQTT.js stops reconnecting after any error in a CONNACK, including "server unavailable".
+            if !fault.is_unavailable() && (wire.out.is_v5() || !is_violation) {
                 wire.out.send(&Packet::ConnAck(ConnAck {
                     session_present: false,
                     reason,
@@ -106,7 +107,7 @@ async fn log_in(
     let login = handshake.authenticate(server.transport.protocol(connect.version), mechanism, Ok(credentials)).await;
     let login = login.map_err(|error| match error {
         AuthenticationError::LoopbackOnly => Fault::new(Reason::NOT_AUTHORIZED, "the login failed"),
-        _ if error.is_transient() => Fault::new(Reason::SERVER_UNAVAILABLE, "the login cannot be checked at present"),
+        _ if error.is_transient() => Fault::unavailable("the login cannot be checked at present"),
         _ => Fault::new(Reason::BAD_USER_NAME_OR_PASSWORD, "the login failed"),
     })?;
     let max_size = server.config.max_packet_size.get().min(handshake.clients().settings().max_message_size);

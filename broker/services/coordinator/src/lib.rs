@@ -7,12 +7,14 @@
 //! - `group`, `transaction/state.rs`: the pure state machines
 //! - `ports.rs`: what the coordinator needs from its node; `records.rs`: the table in the coordinator stream
 //! - `active.rs`: one task per group with members; `groups.rs`: requests of members; `offsets.rs`: their offsets
+//! - `commits.rs`: the deadline of a commit
 //! - `index`: the copy of all offsets in the coordinator stream
 //! - `transaction/mod.rs`: requests of producers, and the completion of decided transactions
 //! - `staging.rs`: which transactions hold offsets of a group
 //! - `sweeper.rs`: takeovers, timeouts and retention; `limits.rs`: their values
 
 mod active;
+mod commits;
 pub mod group;
 mod groups;
 mod index;
@@ -31,6 +33,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+pub use commits::CommitQueue;
 pub use group::{GroupSummary, MemberSummary};
 pub use groups::GroupHandle;
 pub use index::{Committed, OffsetIndex};
@@ -45,6 +48,7 @@ const MAX_CONCURRENCY: usize = 256;
 pub struct Coordinator {
     cluster: Arc<dyn ports::Cluster>,
     active: Arc<active::Mailboxes>,
+    commits: Arc<commits::Commits>,
     staging: Arc<staging::Indexes>,
     index: Arc<OffsetIndex>,
     started: Instant,
@@ -55,7 +59,14 @@ impl Coordinator {
     #[must_use]
     pub fn new(cluster: Arc<dyn ports::Cluster>) -> Self {
         let index = OffsetIndex::new(Arc::clone(&cluster));
-        Self { cluster, index, active: Arc::default(), staging: Arc::default(), started: Instant::now() }
+        Self {
+            cluster,
+            index,
+            active: Arc::default(),
+            commits: Arc::default(),
+            staging: Arc::default(),
+            started: Instant::now(),
+        }
     }
 
     /// The monotonic time of groups, in milliseconds.

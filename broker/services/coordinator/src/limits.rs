@@ -17,6 +17,8 @@ pub(crate) const MAX_GROUP_BYTES: usize = 900 << 10;
 pub(crate) const MAX_TRANSACTION_PARTITIONS: usize = 10_000;
 /// The largest estimated size of the offsets in one transaction.
 pub(crate) const MAX_TRANSACTION_OFFSET_BYTES: usize = 800 << 10;
+/// The most offset commits that a node writes at a time.
+pub(crate) const MAX_RUNNING_COMMITS: usize = 10_000;
 /// The longest metadata of a committed offset, in bytes.
 pub const MAX_OFFSET_METADATA_BYTES: usize = 4096;
 /// The longest metadata of an offset that the index accepts at any size of its table, in bytes.

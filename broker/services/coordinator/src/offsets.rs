@@ -24,7 +24,7 @@ use crate::{Committed, Coordinator, GroupHandle, concurrently};
 const MAX_ATTEMPTS: usize = 5;
 
 /// The result for each of a request's streams, in order.
-type Results = Vec<Result<(), ErrorCode>>;
+pub(crate) type Results = Vec<Result<(), ErrorCode>>;
 /// A stream with its new offset, or with `None` for a deletion.
 type Write = (QueueId, Option<Committed>);
 
@@ -145,22 +145,22 @@ impl GroupHandle<'_> {
         }
     }
 
-    /// Commits offsets, and extends the caller's session.
-    ///
-    /// # Errors
-    /// The caller is fenced, or this node is not the coordinator.
-    pub async fn commit_offsets(
+    /// Commits offsets, but replaces none that was written after `is_current` became false.
+    pub(crate) async fn commit_while(
         self,
         caller: Caller,
         offsets: Vec<(QueueId, Committed)>,
+        is_current: impl Fn() -> bool,
     ) -> Result<Results, ErrorCode> {
         let admitted = concurrently(offsets.iter().map(|(_, offset)| self.admit(offset)).collect()).await;
         let accepted = offsets.into_iter().zip(&admitted).filter(|(_, result)| result.is_ok());
-        let writes = accepted.map(|((stream, offset), _)| (stream, Some(offset))).collect();
+        let writes: Vec<Write> = accepted.map(|((stream, offset), _)| (stream, Some(offset))).collect();
         let check = move |active: &mut Active| {
             active.group.check_commit(&caller, false).map(|()| active.group.renew(&caller.member_id, active.now))
         };
-        let mut written = self.write(writes, check).await?.into_iter();
+        let may_write =
+            || async { if is_current() { self.check(check.clone()).await } else { Err(ErrorCode::NOT_COORDINATOR) } };
+        let mut written = self.write_if(&writes, may_write).await?.into_iter();
         Ok(admitted.into_iter().map(|result| result.and_then(|()| written.next().unwrap_or(Ok(())))).collect())
     }
 
@@ -196,6 +196,7 @@ impl GroupHandle<'_> {
         check: impl Fn() -> F,
     ) -> Result<Results, ErrorCode> {
         let last: BTreeMap<QueueId, &Option<Committed>> = writes.iter().map(|(stream, new)| (*stream, new)).collect();
+        self.coordinator.commits.supersede(self.id, |stream| last.contains_key(stream));
         let table = self.coordinator.index.table(self.vhost);
         let mut remaining: Vec<Step<'_>> = last.into_iter().map(|(stream, new)| Step { stream, new, table }).collect();
         let mut results = BTreeMap::new();

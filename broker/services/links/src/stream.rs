@@ -1,5 +1,5 @@
 //! Finds the offsets at which a link starts and ends in a stream, with short-lived consumers. AMQP has no request for
-//! them, and the message count does not tell them: the count lags behind, and reading does not lower it.
+//! them, and the message count does not reveal them: the count lags behind, and reading does not lower it.
 
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ async fn has_position(
     }
     let mut tail =
         open_reader(plan, connector, uri, "last".into(), TAIL_PREFETCH).await?.ok_or(LinkError::Unverified)?;
-    // In AMQP 1.0, an empty stream cannot be told from a silent one.
+    // In AMQP 1.0, an empty stream is indistinguishable from an unresponsive one.
     let is_empty = plan.source.address.is_none() && tail.ready() == Some(0);
     let mut answered = is_empty.then(Instant::now);
     let mut end = 0;

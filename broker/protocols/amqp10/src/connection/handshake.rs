@@ -120,7 +120,8 @@ async fn authenticate(
     let login = handshake.authenticate(server.protocol, &mechanism, credentials).await;
     let code = match &login {
         Ok(_) => sasl::OK,
-        Err(error) if error.is_transient() => sasl::SYS_TEMP,
+        // Several clients stop reconnecting after any failed outcome, including `sys-temp`.
+        Err(error) if error.is_transient() => return Err(Failed),
         Err(_) => sasl::AUTH,
     };
     wire.out.frames.sasl(&sasl::Outcome { code, additional_data: None });

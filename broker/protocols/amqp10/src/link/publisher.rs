@@ -10,6 +10,7 @@ use warren_amqp10::transport::{Error, Transfer};
 use warren_amqp10::{Fields, FrameWriter, Sections, Symbol, condition};
 use warren_catalog::Resource;
 use warren_client_layer::channel::{Channel, Confirm, Rejection};
+use warren_client_layer::context::Retained;
 use warren_convert::amqp10::Amqp10Publish;
 use warren_fields::ShortStr;
 
@@ -54,7 +55,8 @@ impl Confirms {
         let Some(id) = self.index_of(tag).and_then(|index| self.ids.get_mut(index)?.take()) else { return };
         let info = cause.queue.map_or_else(Fields::default, |queue| Fields::default().with("queue", queue));
         let info = info.with("reason", &Symbol::from(if cause.is_full { "maxlen" } else { "unavailable" }));
-        let error = Error { info, ..Error::new(condition::RESOURCE_LIMIT_EXCEEDED, "a queue is full or was deleted") };
+        let error =
+            Error { info, ..Error::new(condition::RESOURCE_LIMIT_EXCEEDED, "a queue is full, unavailable or deleted") };
         transport.settle(out, id, DeliveryState::rejected(error));
     }
 
@@ -96,6 +98,7 @@ pub(crate) struct PublishingLink {
     deferred: VecDeque<Received>,
     /// The size of their payloads in bytes.
     deferred_bytes: usize,
+    retained: Retained,
     window: Window,
 }
 
@@ -115,6 +118,7 @@ impl PublishingLink {
             last_to: None,
             deferred: VecDeque::new(),
             deferred_bytes: 0,
+            retained: Retained::deferred(),
             window: Window::default(),
         }
     }
@@ -132,6 +136,7 @@ impl PublishingLink {
     /// Fails the transactions of the messages that will never be routed, because the link is closing.
     pub(super) fn discard_deferred(&mut self, turn: &mut Turn<'_>) {
         self.deferred_bytes = 0;
+        self.retained = Retained::deferred();
         for Received { state, .. } in self.deferred.drain(..) {
             turn.shared.transactions.set_deferred(state.as_ref(), false);
             transactions::id_of(state.as_ref()).inspect(|id| turn.shared.transactions.fail(id, "a link was detached"));
@@ -172,6 +177,7 @@ impl PublishingLink {
             self.deferred_bytes -= received.payload.len();
             self.publish(channel, turn, received)?;
         }
+        self.retained.set(turn.ctx, self.deferred_bytes)?;
         self.confirms.trim();
         let credit = self.inbound.credit();
         let share = Amount::share(turn.ctx.settings(), turn.shared.publishers)

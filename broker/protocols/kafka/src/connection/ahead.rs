@@ -8,7 +8,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use warren_kafka::Api;
 use warren_kafka::frame::{self, Header};
 use warren_kafka::messages::{consumer_group_heartbeat, heartbeat, produce, sasl_handshake};
@@ -22,10 +22,17 @@ const MAX_BYTES: usize = 1 << 20;
 /// How often a waiting heartbeat extends the session. The shortest session has 6 seconds.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A request that waits for its turn.
+pub(super) struct Queued {
+    pub(super) frame: Bytes,
+    pub(super) arrival: Instant,
+    /// Extends the session, if the request is a heartbeat.
+    renewal: Option<Boxed<()>>,
+}
+
 #[derive(Default)]
 pub(super) struct Ahead {
-    /// Each frame, with the renewal if it is a heartbeat.
-    frames: VecDeque<(Bytes, Option<Boxed<()>>)>,
+    frames: VecDeque<Queued>,
     bytes: usize,
 }
 
@@ -41,14 +48,14 @@ impl Ahead {
             let frame = Bytes::copy_from_slice(&frame);
             let renewal = member_of(frame.clone()).map(|member| Box::pin(renew(Arc::clone(session), member)) as _);
             self.bytes += frame.len();
-            self.frames.push_back((frame, renewal));
+            self.frames.push_back(Queued { frame, arrival: Instant::now(), renewal });
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<Bytes> {
-        let (frame, _) = self.frames.pop_front()?;
-        self.bytes -= frame.len();
-        Some(frame)
+    pub(super) fn pop(&mut self) -> Option<Queued> {
+        let queued = self.frames.pop_front()?;
+        self.bytes -= queued.frame.len();
+        Some(queued)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -56,7 +63,7 @@ impl Ahead {
     }
 
     pub(super) fn poll_renewals(&mut self, cx: &mut Context<'_>) {
-        for (_, renewal) in &mut self.frames {
+        for Queued { renewal, .. } in &mut self.frames {
             renewal.take_if(|renewal| renewal.as_mut().poll(cx).is_ready());
         }
     }

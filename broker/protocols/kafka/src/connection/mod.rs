@@ -11,7 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 use warren_client_layer::connection::{Connection, Event};
 use warren_client_layer::driver::{Driver, Input, Priority, StateMachine};
@@ -73,6 +73,8 @@ fn log(fault: &Fault) {
 struct Requests {
     /// The produce request whose batches have not been sent to their streams yet.
     starting: Option<Boxed<Reply>>,
+    /// The size of the last request that was taken from the input, in bytes.
+    last_size: usize,
     /// Only the first is polled, so an exclusive request starts when the earlier ones are done.
     replies: VecDeque<Reply>,
     /// Whether the last of `replies` is exclusive.
@@ -134,8 +136,12 @@ impl Open {
     }
 
     fn start_next(&mut self) -> Result<(), Fault> {
-        if let Some(frame) = self.requests.ahead.pop() {
-            self.requests.start(dispatch::job(&self.session, frame)?);
+        // A further response would only follow the previous one to the spool.
+        if self.connection.spooled() > 0 {
+            return Ok(());
+        }
+        if let Some(queued) = self.requests.ahead.pop() {
+            self.requests.start(dispatch::job(&self.session, queued.frame, queued.arrival)?);
             return Ok(());
         }
         let reauthenticates = self.reauthentication.is_next(&self.connection, &self.wire);
@@ -147,7 +153,8 @@ impl Open {
         if reauthenticates {
             return self.reauthentication.on_request(frame, &mut self.connection, &mut self.wire);
         }
-        let job = dispatch::job(&self.session, frame)?;
+        self.requests.last_size = frame.len();
+        let job = dispatch::job(&self.session, frame, Instant::now())?;
         if matches!(job, Job::Pipelined(_)) {
             self.connection.mark_publisher();
         }
@@ -180,6 +187,10 @@ impl StateMachine for Open {
     /// Reading at most one request beyond [`Ahead`] bounds the input, and detects a client that leaves during a long request.
     fn may_read(&self) -> bool {
         !self.wire.has_frame(self.max_request_size()) && !self.connection.is_paused()
+    }
+
+    fn deferred_bytes(&self) -> usize {
+        if self.requests.starting.is_some() { self.requests.last_size } else { 0 }
     }
 
     fn on_input(&mut self, input: Input<Self::Work>) -> Result<(), Fault> {
@@ -231,8 +242,8 @@ impl StateMachine for Open {
                 while !requests.ahead.is_empty() {
                     if !requests.has_room() {
                         requests.progress(false).await?;
-                    } else if let Some(frame) = requests.ahead.pop() {
-                        requests.start(dispatch::job(&session, frame)?);
+                    } else if let Some(queued) = requests.ahead.pop() {
+                        requests.start(dispatch::job(&session, queued.frame, queued.arrival)?);
                     }
                 }
                 Ok::<_, Fault>(())

@@ -44,3 +44,16 @@ pub(crate) async fn leave_group(call: Call, request: leave_group::Request) -> le
         Err(error_code) => leave_group::Response { error_code, ..Default::default() },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_see_a_loading_coordinator_as_unavailable() {
+        assert_eq!(retriable(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        for code in [ErrorCode::NONE, ErrorCode::NOT_COORDINATOR, ErrorCode::REBALANCE_IN_PROGRESS] {
+            assert_eq!(retriable(code), code);
+        }
+    }
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use warren_broker::clock;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Role};
@@ -22,6 +22,10 @@ use crate::session::{Call, Session};
 
 /// An OffsetFetch response gets no further groups when it has this size.
 const MAX_FETCH_BYTES: usize = 16 << 20;
+/// How long after its arrival a commit fails, so that the heartbeats behind it get their responses.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for reading a group's offsets. It is longer, because a read that times out makes no progress.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long after the end of the node's lease a commit still waits for the next one.
 const LEASE_WAIT: Duration = Duration::from_secs(5);
 
@@ -100,8 +104,12 @@ async fn await_lease(session: &Session) {
     }
 }
 
-pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::Request) -> offset_commit::Response {
-    await_lease(&session).await;
+pub(crate) async fn commit(
+    Call { session, arrival, .. }: Call,
+    request: offset_commit::Request,
+) -> offset_commit::Response {
+    let deadline = arrival + COMMIT_TIMEOUT;
+    _ = timeout_at(deadline, await_lease(&session)).await;
     let mut selection = Selection::new();
     for offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: offset_commit::Partition| {
@@ -115,7 +123,10 @@ pub(crate) async fn commit(Call { session, .. }: Call, request: offset_commit::R
     let (member_id, instance_id) = (request.member_id, request.group_instance_id);
     let caller = Caller { member_id, instance_id, epoch: request.generation_id_or_member_epoch };
     let offsets = std::mem::take(&mut selection.accepted);
-    let outcome = async { session.group(&request.group_id, Verb::Read).await?.commit_offsets(caller, offsets).await };
+    let outcome = async {
+        let group = session.group(&request.group_id, Verb::Read).await?;
+        session.commits.commit(group, caller, offsets, deadline).await
+    };
     offset_commit::Response { topics: selection.finish(outcome.await), throttle_time_ms: 0 }
 }
 
@@ -175,7 +186,8 @@ async fn fetch_group(
     if !session.has_lease() {
         return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     }
-    read_group(session, request, is_stable).await.map_err(|code| match code {
+    let found = timeout(FETCH_TIMEOUT, read_group(session, request, is_stable)).await;
+    found.unwrap_or(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)).map_err(|code| match code {
         ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         other => other,
     })

@@ -208,7 +208,13 @@ impl Sink for Encoder<'_> {
     }
 
     fn reject(&mut self, tag: u64, cause: Rejection<'_>) {
-        if cause.is_full { self.state.acks.on_full(tag) } else { self.confirm(Confirm::Nack { tag }) }
+        let reason = match cause {
+            Rejection { is_full: true, .. } => Reason::QUOTA_EXCEEDED,
+            Rejection { queue: Some(_), .. } => Reason::SERVER_BUSY,
+            // The queue was deleted.
+            Rejection { queue: None, .. } => Reason::IMPLEMENTATION_SPECIFIC_ERROR,
+        };
+        self.state.acks.on_rejection(tag, reason);
     }
 
     /// MQTT has no mandatory publishes.

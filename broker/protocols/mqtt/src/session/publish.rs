@@ -301,7 +301,9 @@ impl Session {
             let is_exactly_once = qos == QoS::ExactlyOnce;
             if !is_accepted {
                 // Other queues may have the message. Only a resend in the same session can complete it exactly once.
-                if !self.wire.out.is_v5() || is_exactly_once && self.is_persistent {
+                // Clients discard a publish after any reason code, so an unavailable queue needs a resend too.
+                let needs_resend = is_exactly_once || reason == Reason::SERVER_BUSY;
+                if !self.wire.out.is_v5() || needs_resend && self.is_persistent {
                     return Err(Fault::unavailable("a queue is full or unavailable, and has rejected a message"));
                 }
                 // Before RabbitMQ 4.3, a full queue had no reason code of its own.

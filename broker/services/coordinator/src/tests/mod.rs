@@ -7,8 +7,22 @@ mod failover;
 mod offsets;
 mod transactions;
 
-use crate::Committed;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use warren_kafka::ErrorCode;
+use warren_replication::types::QueueId;
+
 use crate::group::{Caller, Group};
+use crate::offsets::Results;
+use crate::{CommitQueue, Committed, GroupHandle};
+
+impl GroupHandle<'_> {
+    /// Commits on a new connection, with a deadline that no test reaches.
+    async fn commit_offsets(self, caller: Caller, offsets: Vec<(QueueId, Committed)>) -> Result<Results, ErrorCode> {
+        CommitQueue::default().commit(self, caller, offsets, Instant::now() + Duration::from_secs(3600)).await
+    }
+}
 
 fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("WARREN_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())

@@ -11,7 +11,7 @@ use super::cluster::{Node, STREAMS, TABLE, start};
 use super::failover::join;
 use super::{caller, committed, seeds};
 use crate::ports::Position;
-use crate::{Committed, Coordinator};
+use crate::{CommitQueue, Committed, Coordinator};
 
 const UP: QueueId = STREAMS[0];
 const DOWN: QueueId = STREAMS[1];
@@ -164,5 +164,46 @@ fn no_reader_gets_an_offset_from_before_an_acknowledged_one_under_faults() {
             assert!(stored >= acknowledged && acknowledged > Some(100), "seed {seed}");
             assert_eq!(fetch(&coordinators[1], DOWN).await, Ok(stored), "seed {seed}");
         });
+    }
+}
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+async fn commit_by(at: &Coordinator, queue: &CommitQueue, offset: i64, deadline: Instant) -> Result<(), ErrorCode> {
+    queue.commit(at.group("/", "g"), caller("", -1), vec![(UP, committed(offset))], deadline).await?[0]
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_fail_at_their_deadline_and_only_the_started_one_is_written() {
+    let (node, [first, _]) = start(0);
+    let queue = CommitQueue::default();
+    assert_eq!(commit_by(&first, &queue, 1, Instant::now()).await, Ok(()));
+    node.world.lock().entry_delay = 4 * COMMIT_TIMEOUT;
+    let deadline = Instant::now() + COMMIT_TIMEOUT;
+    for offset in 2..10 {
+        assert_eq!(commit_by(&first, &queue, offset, deadline).await, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+    }
+    assert!(deadline.elapsed() < Duration::from_millis(100));
+    node.world.lock().entry_delay = Duration::ZERO;
+    sleep(4 * COMMIT_TIMEOUT).await;
+    assert_eq!(fetch(&first, UP).await, Ok(Some(2)));
+    assert_eq!(in_stream(&node, UP), Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_commit_does_not_replace_one_from_a_new_connection() {
+    // The first connection closes before the deadline, or after it.
+    for lifetime in [COMMIT_TIMEOUT / 2, COMMIT_TIMEOUT * 2] {
+        let (node, [first, _]) = start(0);
+        assert_eq!(commit(&first, UP, 1).await, Ok(()));
+        node.world.lock().entry_delay = 4 * COMMIT_TIMEOUT;
+        let queue = CommitQueue::default();
+        let slow = commit_by(&first, &queue, 2, Instant::now() + COMMIT_TIMEOUT);
+        assert_ne!(tokio::time::timeout(lifetime, slow).await, Ok(Ok(())));
+        node.world.lock().entry_delay = Duration::ZERO;
+        assert_eq!(commit_by(&first, &CommitQueue::default(), 3, Instant::now() + COMMIT_TIMEOUT).await, Ok(()));
+        sleep(8 * COMMIT_TIMEOUT).await;
+        assert_eq!(fetch(&first, UP).await, Ok(Some(3)));
+        assert_eq!(in_stream(&node, UP), Some(3));
     }
 }
