@@ -140,7 +140,7 @@ class WithoutLeader(unittest.TestCase):
         self.assertEqual(closed.exception.args, ("detach", "amqp:internal-error"))
         self.assertIn("noproc", closed.exception.description)
         client.send_request("DELETE", "/queues/lost/messages")
-        self.assertIn("amqp:internal-error", client.pair[0].closed())
+        self.assertRaisesRegex(amqp10.Closed, "detach.*amqp:internal-error", client.pair[0].closed)
 
 
 class Transactions(unittest.TestCase):
