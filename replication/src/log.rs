@@ -395,6 +395,11 @@ impl Log {
         Some(pending)
     }
 
+    /// The bytes of unapplied entries that are in memory.
+    pub(crate) fn resident_bytes(&self) -> usize {
+        self.resident_bytes
+    }
+
     /// Evicts the oldest unapplied entries from memory while they hold more than `bound` bytes. Only durable entries
     /// are evicted, because they can be read back.
     pub(crate) fn trim(&mut self, bound: usize, durable: Index) {

@@ -11,7 +11,6 @@ use crate::log::Log;
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record, RecordError};
-use crate::settings::Settings;
 use crate::types::{Boot, Epoch, Index, Offset, Position, QueueId};
 
 /// A stored log is invalid, or was written by a later version.
@@ -183,7 +182,8 @@ impl Recovery {
             }
         }
         self.log.push(entry, bytes);
-        self.log.trim(Settings::default().tail_bytes, position.index);
+        // A node recovers all of its queues before it serves any, so none may keep bodies.
+        self.log.trim(0, position.index);
         Ok(())
     }
 

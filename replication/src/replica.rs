@@ -125,6 +125,18 @@ impl Replica {
         self.state.write(now, Write::Rewrite { entries, over }, out);
     }
 
+    /// The bytes of unapplied entries that are in memory. They include all entries that the store has not written yet.
+    #[inline]
+    #[must_use]
+    pub fn tail_bytes(&self) -> usize {
+        self.state.log.resident_bytes()
+    }
+
+    /// Drops the durable ones among those entries from memory. They are read back when needed.
+    pub fn evict_tail(&mut self) {
+        self.state.log.trim(0, self.state.disk.durable());
+    }
+
     /// Sets whether all nodes can read storage format 3. Entries then carry envelopes and counters.
     pub fn allow_format_3(&mut self, is_allowed: bool) {
         self.state.format_3 = is_allowed;

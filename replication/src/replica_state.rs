@@ -78,7 +78,7 @@ pub(crate) struct ReplicaState {
 impl ReplicaState {
     pub(crate) fn new(me: Process, recovery: Recovery, settings: Settings) -> Self {
         let recovery = recovery.finish();
-        Self {
+        let mut state = Self {
             me,
             queue: recovery.queue,
             settings,
@@ -104,6 +104,18 @@ impl ReplicaState {
             durability: Durability::Fsync,
             received: recovery.received,
             received_write: 0,
+        };
+        state.apply_recovered();
+        state
+    }
+
+    /// Applies the recovered entries that later ones prove to be committed, as the previous process had done (§5.2).
+    /// Their records would otherwise take more memory at the start than the queue needed while it ran.
+    fn apply_recovered(&mut self) {
+        if !self.damaged.is_lost() {
+            self.apply(self.committed().index, None);
+            self.is_archiving |= self.queue_state.archive().is_some();
+            self.log.shrink_to_fit();
         }
     }
 

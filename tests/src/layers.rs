@@ -39,9 +39,9 @@ impl Layer {
     fn of(directory: &str) -> Option<Self> {
         Some(match directory.split('/').collect::<Vec<_>>()[..] {
             ["proto", _] => Self::Codec,
-            ["security", _] | ["replication" | "membership", ..] | ["broker", "allocator" | "config" | "tasks"] => {
-                Self::Foundation
-            }
+            ["security", _]
+            | ["replication" | "membership", ..]
+            | ["broker", "allocator" | "config" | "memory" | "tasks"] => Self::Foundation,
             ["client", ..] => Self::Client,
             ["broker", "engine", _] => Self::Engine,
             ["broker", "services", _] => Self::Service,

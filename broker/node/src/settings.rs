@@ -16,6 +16,7 @@ use warren_config::{ArchiveConfig, BalancingConfig, Config, Stamping};
 use warren_convert::intercept::{Existing, Interceptors};
 use warren_http_server::{Additional, Encryption};
 use warren_membership::{Advertised, AutomaticRebalance, BalancingSettings, Timing};
+use warren_memory::Budget;
 use warren_oauth::{Source, Tokens};
 use warren_trust::Trust;
 
@@ -24,12 +25,13 @@ use super::addresses::resolve;
 use super::handle::{HTTP, HTTPS, METRICS, SECURED, SECURED_METRICS};
 
 /// How many shards a node has.
-pub(super) fn shards(config: &Config) -> usize {
+pub(super) fn shards(config: &Config, memory: &Budget) -> usize {
+    let max = crate::memory::max_shards(memory);
     match config.node.shards {
         _ if config.node.votes_only => 1,
         // Shards that share a thread would only make each other's batches smaller.
-        0 if config.node.threads > 0 => config.node.threads,
-        0 => std::thread::available_parallelism().map_or(1, usize::from),
+        0 if config.node.threads > 0 => config.node.threads.min(max),
+        0 => std::thread::available_parallelism().map_or(1, usize::from).min(max),
         count => count,
     }
 }
@@ -71,13 +73,15 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
 }
 
 /// The settings of the client layer, which may use this many sockets.
-pub(super) fn clients(config: &Config, sockets: usize) -> warren_client_layer::Settings {
+pub(super) fn clients(config: &Config, sockets: usize, memory: &Budget) -> warren_client_layer::Settings {
     /// The bytes of a content header frame besides the properties.
     const FRAME_OVERHEAD: usize = 20;
     let (amqp, defaults) = (&config.amqp, warren_client_layer::Settings::default());
     let max_handshakes = defaults.max_handshakes.min(sockets / 8);
     warren_client_layer::Settings {
         cluster_name: config.cluster.name.clone(),
+        memory: memory.clone(),
+        spool: crate::memory::spool(config, memory),
         proxy_protocol: amqp.proxy_protocol,
         loopback_users: config.users.loopback_only.clone(),
         max_connections: amqp.max_connections.min(sockets - max_handshakes),
@@ -264,6 +268,7 @@ pub(super) async fn membership(
         former_peers: config.cluster.joining.former_peers.clone(),
         seeds: config.cluster.seeds.clone(),
         expected_size: config.cluster.size(),
+        founders: config.cluster.founders.clone(),
         listen,
         advertise,
         peer_address,
@@ -288,12 +293,12 @@ pub(super) async fn membership(
 ///
 /// # Errors
 /// Its URL, credentials or CA certificates are unusable.
-pub fn open_bucket(config: &Config) -> Result<Option<Bucket>, NodeError> {
+pub fn open_bucket(config: &Config, memory: &Budget) -> Result<Option<Bucket>, NodeError> {
     let ArchiveConfig { url, endpoint, region, credentials_file, instance_credentials, ca_file, .. } =
         config.archive.clone();
     let Some(url) = url else { return Ok(None) };
     let settings = BucketSettings { url, endpoint, region, credentials_file, instance_credentials, ca_file };
-    Bucket::open(&settings).map(Some).map_err(|error| NodeError::Setting(format!("archive.url: {error}")))
+    Bucket::open(&settings, memory).map(Some).map_err(|error| NodeError::Setting(format!("archive.url: {error}")))
 }
 
 pub(super) fn archiver(config: &Config) -> warren_archive::Settings {

@@ -194,6 +194,12 @@ impl FrameReader {
         self.frame_max = limit(frame_max);
     }
 
+    /// The buffer as it is, for a caller that manages its capacity. The caller may only append to its contents.
+    #[inline]
+    pub fn unread(&mut self) -> &mut BytesMut {
+        &mut self.buffer
+    }
+
     /// The buffer to read into, with capacity for a read. It stays bounded, as an incomplete frame
     /// has at most frame-max bytes.
     pub fn buffer(&mut self) -> &mut BytesMut {

@@ -67,6 +67,12 @@ impl FrameReader {
         self.max_frame_size = max_frame_size;
     }
 
+    /// The buffer as it is, for a caller that manages its capacity. The caller may only append to its contents.
+    #[inline]
+    pub fn unread(&mut self) -> &mut BytesMut {
+        &mut self.buffer
+    }
+
     /// The buffer to read into, with spare capacity. It grows with the data that arrives, not with announced sizes.
     pub fn buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() - self.buffer.len() <= self.growth / 4 {

@@ -43,6 +43,13 @@ impl FrameWriter {
         self.max_frame_size = max_frame_size.max(MIN_MAX_FRAME_SIZE) as usize;
     }
 
+    /// The bytes of a delivery that fit into one frame.
+    #[inline]
+    #[must_use]
+    pub fn max_payload(&self) -> usize {
+        self.max_frame_size - TRANSFER
+    }
+
     /// The number of bytes that wait to be written.
     #[inline]
     #[must_use]
@@ -94,7 +101,7 @@ impl FrameWriter {
     /// payload from them. Returns whether the delivery is complete. Each call uses one unit of the session's window.
     #[inline]
     pub fn transfer(&mut self, delivery: Outgoing, head: &mut &[u8], rest: &mut Bytes) -> bool {
-        let room = self.max_frame_size - TRANSFER;
+        let room = self.max_payload();
         let of_head = head.len().min(room);
         let of_rest = rest.len().min(room - of_head);
         let is_last = of_head + of_rest == head.len() + rest.len();

@@ -71,6 +71,12 @@ impl Output {
         Self { frames: Some(VecDeque::new()), ..Self::default() }
     }
 
+    /// Whether it yields one slice per frame.
+    #[must_use]
+    pub fn has_separate_frames(&self) -> bool {
+        self.frames.is_some()
+    }
+
     /// The number of unwritten bytes.
     #[must_use]
     #[inline]

@@ -38,6 +38,12 @@ impl FrameReader {
         self.frame_max = frame_max;
     }
 
+    /// The buffer as it is, for a caller that manages its capacity. The caller may only append to its contents.
+    #[inline]
+    pub fn unread(&mut self) -> &mut BytesMut {
+        &mut self.buffer
+    }
+
     /// The buffer to read into, with space for a read.
     pub fn buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() - self.buffer.len() <= self.read_size / 4 {

@@ -14,10 +14,12 @@ use warren_replication::types::QueueId;
 use crate::messages::MessageError;
 use crate::table::{Rows, Table};
 
-/// The bytes of entries that are kept from one turn to the next.
-const KEPT_BYTES: usize = 16 << 20;
-/// A receiver refuses to keep more. The excess is for the entries of the current turn.
-const MAX_BYTES: usize = 4 * KEPT_BYTES;
+/// The most bytes of entries that a sender may keep from one turn to the next.
+pub(crate) const KEPT_BYTES: usize = 16 << 20;
+/// The factor by which the entries of the current turn may exceed the limit.
+const EXCESS: usize = 4;
+/// A receiver refuses to keep more.
+const MAX_BYTES: usize = EXCESS * KEPT_BYTES;
 
 /// Calls `visit` for the body of each delivery.
 fn for_each_body(
@@ -41,6 +43,8 @@ pub(crate) struct Sent {
     /// Oldest first, each with the period in which it was sent.
     entries: VecDeque<(Bytes, u64)>,
     bytes: usize,
+    /// The bytes that are kept from one turn to the next.
+    limit: usize,
     /// The number of entries that were ever dropped, which is also the number of the oldest.
     dropped: u64,
     /// The end address and number of each entry, by its start address. Bodies are slices of their entries.
@@ -51,6 +55,10 @@ pub(crate) struct Sent {
 }
 
 impl Sent {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self { limit: limit.min(KEPT_BYTES), ..Self::default() }
+    }
+
     /// Starts a new period. Entries and queues expire at the end of the period after their own.
     pub(crate) fn tick(&mut self) {
         self.delivering.retain(|_, period| *period == self.period);
@@ -61,7 +69,7 @@ impl Sent {
     pub(crate) fn trim(&mut self) -> u32 {
         let mut count = 0;
         while let Some((entry, _)) =
-            self.entries.pop_front_if(|(_, period)| self.bytes > KEPT_BYTES || *period + 1 < self.period)
+            self.entries.pop_front_if(|(_, period)| self.bytes > self.limit || *period + 1 < self.period)
         {
             self.by_address.remove(&entry.as_ptr().addr());
             self.bytes -= entry.len();
@@ -74,7 +82,7 @@ impl Sent {
     /// Adds an entry if its queue has consumers at the other end. Returns whether it did.
     pub(crate) fn add(&mut self, queue: QueueId, entry: &Bytes) -> bool {
         let start = entry.as_ptr().addr();
-        let is_wanted = self.delivering.contains_key(&queue) && self.bytes + entry.len() <= MAX_BYTES;
+        let is_wanted = self.delivering.contains_key(&queue) && self.bytes + entry.len() <= EXCESS * self.limit;
         if !is_wanted || self.by_address.contains_key(&start) {
             return false;
         }

@@ -11,7 +11,7 @@ use warren_replication::types::QueueId;
 use crate::link::{self as wire, Attachment, Direct, Turn, queue_message::Kind};
 use crate::messages::{self, MessageError, frequent};
 use crate::protobuf::{Reader, Writer};
-use crate::recent::{Received, Sent};
+use crate::recent::{KEPT_BYTES, Received, Sent};
 use crate::table::Table;
 
 /// The minimum size of an attachment in bytes. Smaller fields are encoded in the turn.
@@ -44,12 +44,24 @@ pub fn encode_plain(messages: impl IntoIterator<Item = (QueueId, QueueMessage)>)
 }
 
 /// The sending end of a stream whose receiver accepts attachments.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Encoder {
     recent: Sent,
 }
 
+impl Default for Encoder {
+    fn default() -> Self {
+        Self::new(KEPT_BYTES)
+    }
+}
+
 impl Encoder {
+    /// An encoder that makes both ends keep this many bytes of recent entries, but at most 16 MiB.
+    #[must_use]
+    pub fn new(recent_bytes: usize) -> Self {
+        Self { recent: Sent::new(recent_bytes) }
+    }
+
     /// Appends the next turn to `buffer`, and returns its attachments. All turns must be sent, in order.
     pub fn encode(
         &mut self,

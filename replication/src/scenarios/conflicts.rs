@@ -26,7 +26,8 @@ fn restarted(assignment: Event) -> Harness {
     let mut mirror = Harness::new(recovery);
     mirror.step(assignment);
     mirror.persist();
-    assert_eq!((mirror.replica.last(), mirror.replica.commit()), (at(1, 4), Index(0)));
+    assert_eq!((mirror.replica.last(), mirror.replica.commit()), (at(1, 4), Index(3)));
+    assert_eq!(mirror.replica.tail_bytes(), 0);
     mirror
 }
 

@@ -210,7 +210,7 @@ impl Queues {
 
     fn tell_channel(&self, connection: u64, channel: u16, event: ToChannel) {
         if let Some(to) = self.to.get(&connection) {
-            let _ = to.send(vec![(channel, event)]);
+            to.send(vec![(channel, event)]);
         }
     }
 

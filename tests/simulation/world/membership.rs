@@ -125,6 +125,7 @@ impl World {
         if news {
             self.mail(node, Input::Live(live));
         }
+        self.congest(node);
         self.mail(node, Input::Tick);
         self.grants(node);
         if self.rng.percent(20) {

@@ -7,7 +7,7 @@ use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Epoch, Moment, NodeId, Offset, Process, QueueId};
-use warren_shard::step::{Deferral, Effects, Input, Obstacle, Progress, ToChannel, Transfers};
+use warren_shard::step::{Deferral, Effects, Input, Obstacle, Outlet, Progress, ToChannel, Transfers};
 
 use super::{Counts, Event, MS, Node, World};
 use crate::violation::Kind;
@@ -72,6 +72,15 @@ impl World {
             self.at(sleep, node, Event::Leave);
         } else {
             self.leave(node);
+        }
+    }
+
+    /// Makes random outlets congested, in histories whose bursts are too small for a consumer's window.
+    pub(super) fn congest(&mut self, node: usize) {
+        if (self.settings.burst_bytes as u64) < self.settings.window.bytes {
+            let clients = (1..=self.nodes.len() as u64).map(|id| Outlet::Clients(NodeId(id)));
+            let congested = clients.chain([Outlet::Mover]).filter(|_| self.rng.percent(30)).collect();
+            self.mail(node, Input::Congested(congested));
         }
     }
 

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use warren_auth::Backends;
 use warren_catalog::{Command, Outcome, Refusal, State};
 use warren_convert::Metadata;
@@ -16,7 +16,7 @@ use warren_membership::Usage;
 pub use warren_membership::{Endpoint, Quorum};
 use warren_oauth::Tokens;
 use warren_replication::types::{Moment, Process, QueueId};
-use warren_shard::step::{Local, ToChannel};
+use warren_shard::step::Local;
 use warren_store::DiskSpace;
 
 use crate::auth::passwords::Passwords;
@@ -29,7 +29,7 @@ use crate::monitoring::incidents::Incidents;
 /// Events for the channels of one connection, in order; one item per turn of a shard. The queue has
 /// no bound of its own, but the channels limit what can arrive: publishes by their budget,
 /// deliveries by the consumers' windows, and other requests to one per channel.
-pub type Events = mpsc::UnboundedSender<Vec<(u16, ToChannel)>>;
+pub type Events = crate::delivery::events::Sender;
 
 /// The pending answer to a proposed command.
 pub type Proposal = Pin<Box<dyn Future<Output = Result<Outcome, ProposalError>> + Send>>;

@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use warren_broker::operations::Access;
 use warren_broker::ports::Broker;
 
+use crate::intake::InputPools;
 use crate::registry::Registry;
 use crate::settings::Settings;
 use crate::streams::PositionIndex;
@@ -20,6 +21,7 @@ pub struct Clients {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) settings: Settings,
+    pub(crate) input: InputPools,
     pub(crate) position_index: OnceLock<Box<dyn PositionIndex>>,
     last_connection_id: AtomicU64,
     last_request_id: AtomicU64,
@@ -43,6 +45,7 @@ impl Clients {
         Arc::new(Self {
             broker,
             registry,
+            input: InputPools::new(&settings.memory),
             settings,
             position_index: OnceLock::new(),
             last_connection_id,
@@ -102,6 +105,12 @@ impl Clients {
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// The memory for the input of clients.
+    #[must_use]
+    pub fn input(&self) -> &InputPools {
+        &self.input
     }
 
     /// An ID that no other connection of this process has had.

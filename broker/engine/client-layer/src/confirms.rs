@@ -43,6 +43,8 @@ pub(crate) struct ConfirmTracker {
     waiting: usize,
     /// Their size in bytes.
     bytes: usize,
+    /// The answers that they wait for, beyond one for each.
+    copies: usize,
 }
 
 #[derive(Debug)]
@@ -133,6 +135,7 @@ impl ConfirmTracker {
             refusals: BTreeMap::new(),
             waiting: 0,
             bytes: 0,
+            copies: 0,
         }
     }
 
@@ -164,6 +167,7 @@ impl ConfirmTracker {
             self.slots.push_back(Slot { awaited, rejected: false, bytes: 0 });
         } else {
             self.waiting += 1;
+            self.copies += targets.len() - 1;
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             self.bytes += bytes as usize;
             self.slots.push_back(Slot { awaited, rejected: false, bytes });
@@ -192,6 +196,8 @@ impl ConfirmTracker {
                     self.waiting -= 1;
                     self.bytes -= slot.bytes as usize;
                     self.due.push((sequence, !slot.rejected));
+                } else {
+                    self.copies -= 1;
                 }
             }
         }
@@ -234,6 +240,11 @@ impl ConfirmTracker {
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The answers that these publishes wait for, beyond one for each.
+    pub(crate) fn copies(&self) -> usize {
+        self.copies
     }
 
     /// Whether [`ConfirmTracker::take_due`] has any confirms.
@@ -302,6 +313,8 @@ const LAG_RATIO: usize = 8;
 pub(crate) struct Unconfirmed {
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
+    /// See [`ConfirmTracker::copies`].
+    pub(crate) copies: usize,
 }
 
 impl Unconfirmed {
@@ -316,6 +329,7 @@ impl Unconfirmed {
         let result = change(tracker);
         self.messages += tracker.waiting;
         self.bytes += tracker.bytes;
+        self.copies += tracker.copies;
         result
     }
 
@@ -324,6 +338,7 @@ impl Unconfirmed {
     pub(crate) fn release(&mut self, tracker: &ConfirmTracker) {
         self.messages -= tracker.waiting;
         self.bytes -= tracker.bytes;
+        self.copies -= tracker.copies;
     }
 }
 

@@ -63,6 +63,9 @@ pub enum ChannelError {
     /// The transaction exceeds this budget.
     #[error("transaction is larger than {0} bytes")]
     TransactionTooLarge(usize),
+    /// The open transactions of all clients exceed this limit.
+    #[error("the open transactions on this node exceed its memory budget of {0} bytes: retry, or commit more often")]
+    TransactionsExceedMemory(usize),
     /// The connection exceeds this budget.
     #[error("the connection's incomplete messages, open transactions and consumers take more than {0} bytes")]
     RetainsTooMuch(usize),

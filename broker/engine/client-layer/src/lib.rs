@@ -26,6 +26,7 @@ pub mod driver;
 mod error;
 mod events;
 pub mod handshake;
+pub mod intake;
 pub mod listener;
 mod mailbox;
 pub mod net;

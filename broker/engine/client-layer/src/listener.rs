@@ -26,6 +26,8 @@ use crate::websocket::{self, AcceptError, Endpoint};
 
 /// The idle time before TCP keepalive begins. Four probes follow within the same time again.
 const KEEPALIVE: Duration = Duration::from_secs(60);
+/// The kernel holds as many unsent bytes for this many stalled sockets as the pool for output has.
+const STALLED_SOCKETS: usize = 256;
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
@@ -214,7 +216,8 @@ impl Acceptor {
         let ip = peer.address.ip();
         let handshake = Handshake::for_client(Arc::clone(&self.clients), peer, self.stop.clone());
         let span = info_span!("connection", number = handshake.id(), peer = %ip);
-        Some(Arc::clone(&self.handler).serve(Driver::new(socket), handshake).instrument(span))
+        let driver = Driver::new(socket).with_login_pool(&self.clients.input.logins);
+        Some(Arc::clone(&self.handler).serve(driver, handshake).instrument(span))
     }
 
     async fn establish(&self, stream: TcpStream, address: SocketAddr) -> Option<(Socket, Peer)> {
@@ -233,6 +236,7 @@ impl Acceptor {
     async fn secure(&self, mut stream: TcpStream, address: SocketAddr) -> Option<(Socket, Peer)> {
         let settings = &self.clients.settings;
         set_options(&stream);
+        limit_unsent(&stream, settings.spool.pool().limit() / STALLED_SOCKETS);
         let address =
             client_address(&mut stream, address, self.proxy_protocol.then_some(settings.handshake_timeout)).await?;
         // There is no local address if the client has already disconnected.
@@ -265,6 +269,17 @@ async fn client_address(
         Err(_) => warn!(%peer, "closed: timed out waiting for the PROXY protocol header"),
     }
     None
+}
+
+/// Limits the bytes that the kernel holds for a client that does not read, because they count against the node's memory
+/// limit too. Unlike a smaller send buffer, this does not limit the bytes in flight.
+pub fn limit_unsent(stream: &TcpStream, bytes: usize) {
+    const MIN_BYTES: usize = 32 << 10;
+    const MAX_BYTES: usize = 16 << 20;
+    let bytes = bytes.clamp(MIN_BYTES, MAX_BYTES);
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes as u32) {
+        debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+    }
 }
 
 /// Disables Nagle's algorithm and enables keepalive, which detects a dead client that has no heartbeats or is not

@@ -2,13 +2,19 @@
 
 use std::time::{Duration, SystemTime};
 
+use warren_broker::storage::spool::Spool;
 use warren_convert::intercept::{Interceptors, Reception};
+use warren_memory::Budget;
 
 /// The client settings of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The cluster's name.
     pub cluster_name: String,
+    /// The node's memory budget.
+    pub memory: Budget,
+    /// Holds the output that clients do not accept.
+    pub spool: Spool,
     /// Whether connections begin with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// Users that may connect only from this machine.
@@ -56,6 +62,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             cluster_name: "warren".to_owned(),
+            memory: Budget::default(),
+            spool: Spool::default(),
             proxy_protocol: false,
             loopback_users: vec!["guest".to_owned()],
             max_connections: 65_536,

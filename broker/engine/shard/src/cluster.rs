@@ -9,6 +9,7 @@ use warren_replication::mutation::{self, Mutation};
 use warren_replication::types::{Boot, Clock, Moment, NodeId, Process};
 
 use crate::settings::Settings;
+use crate::step::Outlet;
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -21,6 +22,8 @@ pub(crate) struct Cluster {
     pub(crate) lease_extension: u64,
     /// See [`crate::step::Input::Allowance`].
     pub(crate) allowance: u64,
+    /// The outlets that have no room.
+    pub(crate) congested: Vec<Outlet>,
     pub(crate) live: BTreeSet<Process>,
     /// When processes that are no longer live were last seen live.
     pub(crate) left: BTreeMap<Process, Moment>,
@@ -44,6 +47,7 @@ impl Cluster {
             lease: Moment(0),
             lease_extension: 0,
             allowance: 0,
+            congested: Vec::new(),
             live: BTreeSet::new(),
             left: BTreeMap::new(),
             boots: FxHashMap::default(),

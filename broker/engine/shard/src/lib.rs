@@ -22,6 +22,7 @@
 
 mod allowance;
 mod bodies;
+mod budget;
 mod cleaner;
 mod client;
 mod cluster;
@@ -30,6 +31,7 @@ mod formats;
 mod handover;
 mod leader;
 mod local_queue;
+mod pacing;
 mod pages;
 mod partitioned;
 pub mod schedule;

@@ -10,7 +10,7 @@ use warren_queue_messages::Stored;
 use warren_replication::record;
 use warren_replication::types::Index;
 
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::settings::Settings;
 
 /// The number of dropped pages whose ends are remembered.
@@ -92,15 +92,15 @@ impl Pages {
             self.clock += 1;
             last.used = self.clock;
             self.bytes += last.bytes - before;
-            budget.used += last.bytes - before;
+            budget.cached += last.bytes - before;
             self.evict(key, budget, settings);
         } else if let Some(page) = Page::of(std::slice::from_ref(entry), index) {
             self.insert(page, budget, settings);
         }
     }
 
-    /// Adds a page that was read from the log, and drops those that overlap it. It is kept even
-    /// beyond the limits, as otherwise a shard whose cache is full would never deliver.
+    /// Adds a page that was read from the log, and drops those that overlap it. It is kept until
+    /// the end of the turn even beyond the limits, as otherwise a shard whose cache is full would never deliver.
     pub(crate) fn insert(&mut self, mut page: Page, budget: &mut Budget, settings: &Settings) {
         let Range { start, end } = page.offsets;
         if start == end {
@@ -115,14 +115,15 @@ impl Pages {
         // Pages whose messages were all compacted away must be evicted too.
         page.bytes += size_of::<Page>();
         self.bytes += page.bytes;
-        budget.used += page.bytes;
+        budget.cached += page.bytes;
         self.pages.insert(start, page);
         self.evict(start, budget, settings);
     }
 
     /// Evicts the least recently used pages while a limit is exceeded, but never the one just added.
     fn evict(&mut self, newest: u64, budget: &mut Budget, settings: &Settings) {
-        while (self.bytes > settings.queue_cache && self.pages.len() > MIN_PAGES) || budget.used > settings.shard_cache
+        while (self.bytes > settings.queue_cache && self.pages.len() > MIN_PAGES)
+            || budget.cached > settings.shard_cache
         {
             let oldest = self.pages.iter().filter(|(key, _)| **key != newest).min_by_key(|(_, page)| page.used);
             let Some((&key, _)) = oldest else { return };
@@ -133,21 +134,27 @@ impl Pages {
     fn remove(&mut self, key: u64, budget: &mut Budget) {
         let Some(page) = self.pages.remove(&key) else { return };
         self.bytes -= page.bytes;
-        budget.used -= page.bytes;
+        budget.cached -= page.bytes;
         if self.ends.len() == MAX_ENDS {
             self.ends.pop_front();
         }
         self.ends.push_back((page.offsets.end, page.then));
     }
 
-    /// Drops pages while the shard's cache is over its limit, including the newest.
-    pub(crate) fn trim(&mut self, budget: &mut Budget, settings: &Settings) {
-        self.evict(u64::MAX, budget, settings);
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pages.is_empty()
+    }
+
+    /// Drops all pages, but remembers their ends.
+    pub(crate) fn evict_all(&mut self, budget: &mut Budget) {
+        while let Some(&key) = self.pages.keys().next() {
+            self.remove(key, budget);
+        }
     }
 
     /// Drops all pages.
     pub(crate) fn clear(&mut self, budget: &mut Budget) {
-        budget.used -= self.bytes;
+        budget.cached -= self.bytes;
         *self = Self::default();
     }
 }
@@ -168,7 +175,7 @@ mod tests {
         }
         assert_eq!(kept(&pages), [2, 3, 4, 5]);
         settings.shard_cache = settings.queue_cache * 2;
-        pages.trim(&mut budget, &settings);
+        pages.evict(5, &mut budget, &settings);
         assert_eq!(kept(&pages), [5]);
     }
 }

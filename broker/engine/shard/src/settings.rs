@@ -47,8 +47,14 @@ pub struct Settings {
     pub watermark_ahead: u64,
     /// Bytes of message bodies that one queue keeps in memory, ready to deliver.
     pub queue_cache: usize,
-    /// The limit for all queues of the shard together. Beyond it, each queue keeps only as much as one read returns.
+    /// The limit for all queues of the shard together. It holds at the end of each turn.
     pub shard_cache: usize,
+    /// Bytes of unapplied entries that all replicas of the shard keep in memory once they are durable.
+    pub shard_tails: usize,
+    /// Bytes of unanswered publishes that this shard and its counterparts on the other nodes pass to leaders.
+    pub shard_copies: usize,
+    /// Bytes that one stream sends to all of its readers in one turn.
+    pub burst_bytes: usize,
     /// The size of one read of the log for deliveries, in bytes.
     pub read_bytes: usize,
     /// The maximum number of transfers in flight per queue.
@@ -95,6 +101,9 @@ impl Settings {
             watermark_ahead: 8_192,
             queue_cache: 4 << 20,
             shard_cache: 64 << 20,
+            shard_tails: 256 << 20,
+            shard_copies: 256 << 20,
+            burst_bytes: 64 << 20,
             read_bytes: 256 << 10,
             transfer_messages: 1_024,
             transfer_bytes: 1 << 20,

@@ -4,6 +4,7 @@
 mod archive;
 mod invariants;
 mod links;
+mod memory;
 mod partitions;
 mod ticks;
 
@@ -17,7 +18,7 @@ use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Action, Event};
 use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster::Cluster;
 use crate::local_queue::{LocalQueue, Reads, Turn, needs_lease};
@@ -197,6 +198,7 @@ impl Shard {
                 }
             }
         }
+        self.resume_publishes(effects);
         let touched = std::mem::take(&mut self.touched);
         let (mut to_disk, mut to_store) = (Vec::new(), Vec::new());
         for queue in &touched {
@@ -243,6 +245,8 @@ impl Shard {
         }
         self.touched = touched;
         self.touched.clear();
+        self.budget.lanes.end_turn();
+        self.evict_caches();
         if !effects.writes.is_empty() {
             self.last_ticket += 1;
             effects.ticket = self.last_ticket;
@@ -266,7 +270,13 @@ impl Shard {
     /// When a turn is needed even if no input comes.
     #[must_use]
     pub fn due(&self) -> Option<Moment> {
-        self.has_partition_requests().then_some(self.cluster.now).or(self.due)
+        self.has_work().then_some(self.cluster.now).or(self.due)
+    }
+
+    /// Whether the next turn should follow immediately.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        self.has_partition_requests() || self.budget.lanes.ready(&self.cluster).is_some()
     }
 
     /// Removes everything that needs a lease from the effects of a turn, because the lease expired before they were
@@ -414,6 +424,7 @@ impl Shard {
             Input::Lease(until) => self.cluster.lease = until,
             Input::LeaseExtension(extension) => self.cluster.lease_extension = extension.awaited,
             Input::Allowance(allowance) => self.cluster.allowance = allowance,
+            Input::Congested(outlets) => self.cluster.congested = outlets,
             Input::DiskLow(is_low) => {
                 self.cluster.is_disk_low = is_low;
                 self.for_each_queue(effects, |local| local.retained_until().is_some(), LocalQueue::release_retained);

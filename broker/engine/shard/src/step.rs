@@ -5,6 +5,7 @@ mod archive;
 mod channel;
 mod job;
 mod listing;
+mod memory;
 
 pub use job::Job;
 mod status;
@@ -32,6 +33,7 @@ pub use alarm::{AlarmKind, IncidentKind};
 pub use archive::{ArchiveProgress, ArchiveStatus};
 pub use channel::{Local, Refusal, ToChannel};
 pub use listing::{Listed, MessageState, Selection};
+pub use memory::{MemoryUse, Outlet};
 pub use status::{BacklogStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer, Tables, Totals};
 pub use transfer::{Deferral, Obstacle, Progress, Resumption, Transfer, Transfers, exit_of};
 pub use warren_queue::{GroupSummary, TopGroups};
@@ -128,6 +130,8 @@ pub enum Input {
     LeaseExtension(LeaseExtension),
     /// Mirrors and the disk may exceed their timeouts by this many microseconds, because the cluster is slow (§6.14).
     Allowance(u64),
+    /// These outlets have no room, so bodies for them must wait in the log.
+    Congested(Vec<Outlet>),
     /// Whether this node's disk is too full to retain replicas that have moved away (§6.6).
     DiskLow(bool),
     /// A queue of a standby site follows its source. It is ignored unless this process leads the queue.
@@ -212,6 +216,8 @@ pub struct ReadRequest {
     /// Set if `first` is offloaded, so that the bucket must serve the read (§7.4). After a failure, the driver waits and
     /// then answers without entries. The shard asks again if it still needs them.
     pub run: Option<Run>,
+    /// Where the bodies will go. The driver delays the read until there is room.
+    pub outlet: Option<Outlet>,
 }
 
 /// The mirror that a read is for.

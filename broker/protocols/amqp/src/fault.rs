@@ -143,6 +143,7 @@ impl From<ChannelError> for Fault {
             | ChannelError::AlreadyConfirming
             | ChannelError::NotTransactional
             | ChannelError::TransactionTooLarge(_)
+            | ChannelError::TransactionsExceedMemory(_)
             | ChannelError::RetainsTooMuch(_)
             | ChannelError::PartialCommit => Self::precondition_failed(error),
         }

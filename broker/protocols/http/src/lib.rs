@@ -33,6 +33,7 @@ mod rates;
 mod request;
 mod routes;
 mod server;
+mod spooled;
 mod state;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]

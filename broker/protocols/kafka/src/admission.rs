@@ -82,6 +82,11 @@ pub(crate) async fn admit(
     Ok(Admitted { batch, max_timestamp: log_append_time.unwrap_or(summary.max_timestamp), log_append_time })
 }
 
+/// Whether [`admit`] converts the batch to another codec.
+pub(crate) fn is_recompressed(partition: &Partition, batch: &Batch) -> bool {
+    codec(&partition.arguments, 0).is_some_and(|(codec, _)| batch.compression() != Some(codec))
+}
+
 /// The first records that fail `check` on their own. Producers tell them from the valid records of the batch (KIP-467).
 fn rejected_records(
     batch: &Batch,

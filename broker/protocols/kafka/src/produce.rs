@@ -7,16 +7,18 @@ use tokio::time::{Instant, timeout_at};
 use warren_broker::operations::Topic;
 use warren_broker::process::heavy;
 use warren_catalog::Verb;
+use warren_client_layer::intake::ALLOWANCE;
 use warren_client_layer::streams::StreamError;
 use warren_kafka::ErrorCode;
-use warren_kafka::batch::{Batch, Summary};
+use warren_kafka::batch::{Batch, MAX_DECOMPRESSED, Summary};
 use warren_kafka::compression::Compression;
 use warren_kafka::frame::Header;
 use warren_kafka::messages::produce::{
     PartitionData, PartitionResponse, RecordError, Request, Response, TopicResponse,
 };
+use warren_memory::Reservation;
 
-use crate::admission::{Admitted, MAX_REJECTED_RECORDS, admit};
+use crate::admission::{Admitted, MAX_REJECTED_RECORDS, admit, is_recompressed};
 use crate::coordinator::transactions::Producing;
 use crate::dispatch::{Boxed, Reply};
 use crate::error::{Failure, Fault};
@@ -29,6 +31,8 @@ pub(crate) const MAX_RECORDS: i32 = 1 << 18;
 const ZSTD_VERSION: i16 = 7;
 /// Clients pause for the throttle time of a response, even if the quota is raised meanwhile.
 const MAX_THROTTLE_TIME: Duration = Duration::from_secs(10);
+/// The approximate memory that a record takes in addition to its size when it is published to an exchange, in bytes.
+const PUBLISH_OVERHEAD: usize = 512;
 /// The offset in a response if it is not known.
 const NO_OFFSET: i64 = -1;
 
@@ -106,6 +110,11 @@ pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Rep
     })
 }
 
+/// Waits for the memory to unpack a batch. The reservation must end without the help of the request's later batches.
+async fn reserve_unpacked(call: &Call, bytes: usize) -> Reservation {
+    call.session.server.clients.input().unpacked.reserve(bytes).await
+}
+
 async fn validate(call: &Call, records: Bytes) -> Result<(Batch, Summary), Failure> {
     if records.is_empty() {
         return Err(Failure::new(ErrorCode::INVALID_RECORD, "expected one batch per partition"));
@@ -126,7 +135,11 @@ async fn validate(call: &Call, records: Bytes) -> Result<(Batch, Summary), Failu
     }
     let summary = match batch.validate_if_small() {
         Some(summary) => summary?,
-        None => heavy::run(|| batch.validate()).await?,
+        None => {
+            let is_compressed = batch.compression() != Some(Compression::None);
+            let _memory = if is_compressed { Some(reserve_unpacked(call, MAX_DECOMPRESSED).await) } else { None };
+            heavy::run(|| batch.validate()).await?
+        }
     };
     Ok((batch, summary))
 }
@@ -142,17 +155,28 @@ async fn append(
     let stream = call.session.open(topic, index, Verb::Write).await?;
     let (batch, summary) = validate(call, records).await?;
     let partition = partition_of(topic, index)?;
+    let may_grow = summary.size > ALLOWANCE && is_recompressed(partition, &batch);
+    let memory = if may_grow { Some(reserve_unpacked(call, summary.size).await) } else { None };
     let Admitted { batch, max_timestamp, log_append_time } = admit(partition, batch, summary, acks).await?;
     transaction.admit(&call.session, &batch).await?;
     let appended = stream.append(vec![warren_convert::kafka::message(&batch, max_timestamp, stream.name())]);
-    Ok(Box::pin(
-        async move { Ok((appended.await?.map_or(NO_OFFSET, |offset| offset.0.cast_signed()), log_append_time)) },
-    ))
+    let appending =
+        async move { Ok((appended.await?.map_or(NO_OFFSET, |offset| offset.0.cast_signed()), log_append_time)) };
+    let Some(mut memory) = memory else { return Ok(Box::pin(appending)) };
+    memory.resize(batch.as_bytes().len());
+    // The result is polled only after all batches of the request have started, and they may need this memory.
+    let task = tokio::spawn(warren_tasks::inherited(async move {
+        let _memory = memory;
+        appending.await
+    }));
+    Ok(Box::pin(async move { task.await.unwrap_or_else(|_| Err(StreamError::Unavailable.into())) }))
 }
 
 /// Completes before the next request starts, which keeps the records in order.
 async fn route(call: &Call, exchange: &str, records: Bytes) -> Result<Appending, Failure> {
-    let (batch, _) = validate(call, records).await?;
+    let (batch, summary) = validate(call, records).await?;
+    let size = summary.size + batch.count().unsigned_abs() as usize * PUBLISH_OVERHEAD;
+    let _memory = if size > ALLOWANCE { Some(reserve_unpacked(call, size).await) } else { None };
     Box::pin(exchange::publish(&call.session, exchange, &batch)).await?;
     Ok(Box::pin(std::future::ready(Ok((NO_OFFSET, None)))))
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
+use warren_broker::storage::spool::{Spool, Spooled};
 use warren_client_layer::streams::Offset;
 use warren_convert::mqtt::Publication;
 use warren_mqtt::{Ack, Packet, PublishHead, QoS, Reason};
@@ -99,6 +100,8 @@ pub(crate) struct Outbound {
     sent: u64,
     /// The message that waits for the quota, for its identifier, or for the answer to its publish.
     blocked: Option<Box<Outgoing>>,
+    /// The publication of that message, after it has moved to the spool.
+    spooled: Option<Box<Spooled>>,
     aliases: OutboundAliases,
     frontier: Frontier,
     pub(crate) echoes: Echoes,
@@ -114,7 +117,18 @@ impl Outbound {
         let (in_flight, aliases) = (FxHashMap::default(), OutboundAliases::new(alias_maximum));
         let frontier = Frontier { next: first_unsent.unwrap_or(Offset(0)), is_complete: first_unsent.is_some() };
         let echoes = Echoes::new(publisher);
-        Self { in_flight, quota, last_id, sent: 0, blocked: None, aliases, frontier, echoes, finished: Vec::new() }
+        Self {
+            in_flight,
+            quota,
+            last_id,
+            sent: 0,
+            blocked: None,
+            spooled: None,
+            aliases,
+            frontier,
+            echoes,
+            finished: Vec::new(),
+        }
     }
 
     /// The offset in the session's queue from which no connection has sent a message, if it is known.
@@ -165,10 +179,34 @@ impl Outbound {
     /// Retries the blocked message. It is dropped if it is a redelivery of one that the client has received meanwhile.
     #[inline]
     pub(crate) fn unblock(&mut self, out: &mut Output, is_released: impl FnOnce(Offset) -> bool) {
-        let Some(message) = self.blocked.take() else { return };
+        let Some(mut message) = self.blocked.take() else { return };
+        let spooled = self.spooled.take();
         match message.source {
             Source::Session { tag: Some(tag), offset } if is_released(offset) => self.finished.push(tag),
-            _ => self.send(out, *message),
+            _ if spooled.is_some()
+                && message.selection.qos != QoS::AtMostOnce
+                && self.free_id(&message.source).is_none() =>
+            {
+                self.blocked = Some(message);
+                self.spooled = spooled;
+            }
+            _ => {
+                if let Some(spooled) = spooled {
+                    message.publication = Some(spooled.load());
+                }
+                self.send(out, *message);
+            }
+        }
+    }
+
+    /// Moves the blocked message to the spool, because the client may never acknowledge. A retained message is in memory anyway.
+    #[inline]
+    pub(crate) fn spool_blocked<'a>(&mut self, spool: impl FnOnce() -> &'a Spool) {
+        if let Some(message) = &mut self.blocked
+            && !matches!(message.source, Source::Retained(_))
+            && let Some(publication) = message.publication.take()
+        {
+            self.spooled = Some(Box::new(spool().store(publication)));
         }
     }
 

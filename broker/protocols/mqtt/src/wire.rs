@@ -21,6 +21,8 @@ pub(crate) struct Wire {
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) buffer: WriteBuffer,
+    /// The unwritten bytes that have moved from `buffer` to the spool.
+    pub(crate) spooled: usize,
     pub(crate) version: Version,
     /// The largest packet that the client accepts, in bytes.
     pub(crate) max_packet_size: usize,
@@ -30,7 +32,13 @@ pub(crate) struct Output {
 
 impl Output {
     pub(crate) fn new(version: Version) -> Self {
-        Self { buffer: WriteBuffer::default(), version, max_packet_size: MAX_PACKET_SIZE, sent: Packets::default() }
+        Self {
+            buffer: WriteBuffer::default(),
+            spooled: 0,
+            version,
+            max_packet_size: MAX_PACKET_SIZE,
+            sent: Packets::default(),
+        }
     }
 
     /// Adds a packet other than `PUBLISH`, unless it is too large for the client.
@@ -40,8 +48,13 @@ impl Output {
     }
 
     #[inline]
+    pub(crate) fn unwritten(&self) -> usize {
+        self.spooled + self.buffer.len()
+    }
+
+    #[inline]
     pub(crate) fn has_room(&self) -> bool {
-        self.buffer.len() < DELIVERY_BUDGET
+        self.unwritten() < DELIVERY_BUDGET
     }
 
     #[inline]
@@ -65,6 +78,14 @@ impl Wire {
 impl Buffers for Wire {
     fn input(&mut self) -> &mut BytesMut {
         self.packets.buffer()
+    }
+
+    fn unread(&mut self) -> &mut BytesMut {
+        self.packets.unread()
+    }
+
+    fn shrink_output(&mut self) {
+        self.out.buffer.shrink();
     }
 
     fn output(&mut self) -> &mut impl Buf {

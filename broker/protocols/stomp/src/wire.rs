@@ -24,6 +24,18 @@ impl Buffers for Wire {
         self.frames.buffer()
     }
 
+    fn unread(&mut self) -> &mut BytesMut {
+        self.frames.unread()
+    }
+
+    fn shrink_output(&mut self) {
+        self.out.shrink();
+    }
+
+    fn keeps_chunks(&self) -> bool {
+        self.out.has_separate_frames()
+    }
+
     fn output(&mut self) -> &mut impl Buf {
         &mut self.out
     }

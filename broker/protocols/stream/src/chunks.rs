@@ -1,9 +1,9 @@
 //! Cuts fetched messages into chunks. Messages and whole batches of the stream protocol are sent as they are stored, and
 //! all others are converted to AMQP 1.0.
 
-use std::collections::VecDeque;
-
 use bytes::BytesMut;
+use warren_broker::delivery::parked::Parked;
+use warren_broker::storage::spool::Spool;
 use warren_client_layer::streams::{Selection, Start, Stored, StreamFilter, Unpacker};
 use warren_convert::stream::{encode, is_native};
 use warren_message::{Format, Malformed, Message};
@@ -18,7 +18,7 @@ pub(crate) const MAX_ENTRIES: u32 = 4096;
 /// The messages of one subscription that were fetched and not yet delivered.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
-    messages: VecDeque<Stored>,
+    messages: Parked<Stored>,
     selection: Selection,
     /// The requested start, if that is an offset.
     start: Option<Offset>,
@@ -53,6 +53,13 @@ impl Chunks {
         (self.messages, self.unpacker, self.scratch) = (messages.into(), None, BytesMut::new());
     }
 
+    /// Keeps the undelivered messages within the memory budget. Call it at the end of a turn.
+    pub(crate) fn limit<'a>(&mut self, spool: impl FnOnce() -> &'a Spool) {
+        self.messages.limit(spool);
+        // It shares its allocation with the converted messages.
+        self.scratch = BytesMut::new();
+    }
+
     /// Writes the next chunk, if there is one. A chunk's messages have consecutive offsets and the same time, and its
     /// entries exceed `max_bytes` only if it consists of one stored message. `skipped` is called for each unreadable
     /// batch.
@@ -65,9 +72,9 @@ impl Chunks {
         skipped: impl Fn(Offset, Malformed),
     ) -> Option<ChunkHeader> {
         self.unpack_first(skipped);
-        let &Stored { offset, time, .. } = self.messages.front()?;
+        let &mut Stored { offset, time, .. } = self.messages.get_mut(0)?;
         let (mut count, mut total, mut bytes, mut next) = (0, 0, 0, offset);
-        for stored in &mut self.messages {
+        while let Some(stored) = self.messages.get_mut(count) {
             let is_foreign = !is_native(&stored.message);
             if stored.offset != next || stored.time != time || (is_foreign && stored.message.envelope.is_batch()) {
                 break;
@@ -84,9 +91,11 @@ impl Chunks {
         }
         let messages = (next.0 - offset.0) as u32;
         let header = ChunkHeader { entries: total as u16, messages, timestamp: time, first_offset: offset.0 };
-        let parts = self.messages.drain(..count).map(|Stored { message, .. }| match message.envelope.format() {
-            Format::AMQP_10 => ChunkPart::Message(message.body),
-            _ => ChunkPart::Entries(message.body),
+        let parts = std::iter::from_fn(|| self.messages.pop_front()).take(count).map(|Stored { message, .. }| {
+            match message.envelope.format() {
+                Format::AMQP_10 => ChunkPart::Message(message.body),
+                _ => ChunkPart::Entries(message.body),
+            }
         });
         out.deliver(subscription, committed, header, parts);
         Some(header)
@@ -95,7 +104,7 @@ impl Chunks {
     /// Puts the next part of a leading batch before it, unless the batch is native, and removes the batch after its last part.
     fn unpack_first(&mut self, skipped: impl Fn(Offset, Malformed)) {
         while let Some(batch) =
-            self.messages.front().filter(|it| it.message.envelope.is_batch() && !is_native(&it.message))
+            self.messages.get_mut(0).filter(|it| it.message.envelope.is_batch() && !is_native(&it.message))
         {
             let unpacker = self.unpacker.get_or_insert_with(|| Unpacker::new(batch.offset, batch.message.clone()));
             let (time, part) = (batch.time, unpacker.next_part(&self.selection, &skipped));

@@ -11,11 +11,21 @@ use crate::fault::End;
 pub(crate) struct Wire {
     pub(crate) frames: FrameReader,
     pub(crate) out: Output,
+    /// The size of the last command, in bytes.
+    pub(crate) last_frame_size: usize,
 }
 
 impl Buffers for Wire {
     fn input(&mut self) -> &mut BytesMut {
         self.frames.buffer()
+    }
+
+    fn unread(&mut self) -> &mut BytesMut {
+        self.frames.unread()
+    }
+
+    fn shrink_output(&mut self) {
+        self.out.shrink();
     }
 
     fn output(&mut self) -> &mut impl Buf {
@@ -25,12 +35,14 @@ impl Buffers for Wire {
 
 impl Wire {
     pub(crate) fn new(frame_max: u32) -> Self {
-        Self { frames: FrameReader::new(frame_max), out: Output::default() }
+        Self { frames: FrameReader::new(frame_max), out: Output::default(), last_frame_size: 0 }
     }
 
     /// The next command that has been read completely.
     pub(crate) fn next_command(&mut self) -> Result<Option<Command>, End> {
-        Ok(self.frames.next_frame()?.map(|frame| Command::decode(&frame)).transpose()?)
+        let Some(frame) = self.frames.next_frame()? else { return Ok(None) };
+        self.last_frame_size = frame.len();
+        Ok(Some(Command::decode(&frame)?))
     }
 
     /// Writes the output, with a `Close` frame for a fault, and closes the socket.

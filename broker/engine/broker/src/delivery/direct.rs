@@ -10,6 +10,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,7 +22,9 @@ use warren_message::Message;
 use warren_peer::direct::{DirectMessage, Payload};
 use warren_replication::types::NodeId;
 
+use super::parked::{HasMessage, Parked};
 use crate::peer::LinkHandle;
+use crate::storage::spool::Spool;
 
 /// The pseudo-queue that requesters consume from and name in `reply-to`.
 pub const QUEUE: &str = "amq.rabbitmq.reply-to";
@@ -82,24 +85,35 @@ pub struct Reply {
     pub message: Message,
 }
 
+impl HasMessage for Reply {
+    fn message(&mut self) -> &mut Message {
+        &mut self.message
+    }
+}
+
 /// The replies that wait to be written to one connection.
 #[derive(Debug)]
 pub struct Inbox {
     sender: mpsc::Sender<Reply>,
     receiver: mpsc::Receiver<Reply>,
+    /// Precede those in `receiver`.
+    parked: Parked<Reply>,
     bytes: Arc<AtomicUsize>,
 }
 
 impl Default for Inbox {
     fn default() -> Self {
         let (sender, receiver) = mpsc::channel(MAX_BUFFERED);
-        Self { sender, receiver, bytes: Arc::default() }
+        Self { sender, receiver, parked: Parked::default(), bytes: Arc::default() }
     }
 }
 
 impl Inbox {
     /// Waits for the next reply.
     pub async fn next(&mut self) -> Reply {
+        if let Some(reply) = self.parked.pop_front() {
+            return self.taken(reply);
+        }
         loop {
             // `recv` never returns `None`, because `self.sender` keeps the channel open.
             if let Some(reply) = self.receiver.recv().await {
@@ -110,8 +124,21 @@ impl Inbox {
 
     /// The next reply, if one is waiting.
     pub fn next_now(&mut self) -> Option<Reply> {
-        let reply = self.receiver.try_recv().ok()?;
+        let reply = self.parked.pop_front().or_else(|| self.receiver.try_recv().ok())?;
         Some(self.taken(reply))
+    }
+
+    /// Keeps the replies within the memory budget while the connection takes none. The task is woken for further ones.
+    pub fn park(&mut self, cx: &mut Context<'_>, spool: &Spool) {
+        while let Poll::Ready(Some(reply)) = self.receiver.poll_recv(cx) {
+            if self.parked.len() < MAX_BUFFERED && !spool.is_exhausted() {
+                self.parked.push_back(reply);
+            } else {
+                drop(self.taken(reply));
+                debug!("dropped a direct reply: the requester is not reading");
+            }
+        }
+        self.parked.limit(|| spool);
     }
 
     fn taken(&self, reply: Reply) -> Reply {
@@ -310,6 +337,20 @@ mod tests {
         assert!((4..=6).contains(&taken), "{taken}");
         direct.send((0..2 * MAX_BUFFERED).map(|_| (address, message(0))).collect());
         assert_eq!(std::iter::from_fn(|| inbox.next_now()).count(), MAX_BUFFERED);
+        assert_eq!(inbox.bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn parked_replies_move_to_the_spool_and_keep_their_order() {
+        let spool = Spool::new(warren_memory::Pool::new(1), &std::env::temp_dir(), 0);
+        let direct = Direct::new(NodeId(1));
+        let mut inbox = Inbox::default();
+        let address = direct.open(&inbox, 1, 1);
+        direct.send(vec![(address, message(1_000))]);
+        inbox.park(&mut Context::from_waker(std::task::Waker::noop()), &spool);
+        assert_eq!(spool.bytes_on_disk(), 1_000);
+        direct.send(vec![(address, message(2))]);
+        assert!(std::iter::from_fn(|| inbox.next_now()).map(|reply| reply.message).eq([1_000, 2].map(message)));
         assert_eq!(inbox.bytes.load(Relaxed), 0);
     }
 

@@ -186,7 +186,8 @@ pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallib
     let events = &outgoing.links.peers.events;
     let welcome = timeout(config.handshake + events.allowance(), welcome).await.map_err(silent)??;
     let (waiting, turns) = outgoing.queue();
-    let sending = send_turns(writer, turns, ticks(config.keep_alive), welcome.accepts_attachments);
+    let sending =
+        send_turns(writer, turns, ticks(config.keep_alive), Encoder::new(config.window), welcome.accepts_attachments);
     let receiving = async {
         loop {
             read_answer(&mut reader).await?;
@@ -210,13 +211,16 @@ async fn send_turns(
     mut writer: Writer,
     mut turns: Turns,
     mut keep_alives: Interval,
+    mut encoder: Encoder,
     has_attachments: bool,
 ) -> Result<Infallible, DialError> {
-    let (mut encoder, mut splitter) = (Encoder::default(), Splitter::default());
+    let mut splitter = Splitter::default();
     loop {
         let (messages, direct) = tokio::select! {
             outbound = turns.next(), if splitter.has_room() => match outbound.ok_or(DialError::Ended)? {
-                Outbound { messages, direct, weight } if has_attachments => (splitter.hold(messages, weight), direct),
+                Outbound { messages, direct, weight, deliveries } if has_attachments => {
+                    (splitter.hold(messages, weight, deliveries), direct)
+                }
                 plain => {
                     writer.send(plain.into_plain()).await?;
                     continue;

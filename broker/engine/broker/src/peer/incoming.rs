@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
+use warren_memory::Purpose;
 use warren_peer::link::direct::Kind;
 use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
@@ -13,7 +14,7 @@ use warren_peer::{direct, messages};
 use warren_replication::types::{NodeId, Process};
 
 use super::state::{Stale, Taken};
-use super::{Inner, PROTOCOL};
+use super::{Inner, PROTOCOL, Weight};
 
 /// A peer's stream to this node. Dropping it reports its end.
 pub(super) struct Incoming {
@@ -44,8 +45,8 @@ impl Incoming {
         move |is_stalled| links.peers.stalled(from, stream, is_stalled)
     }
 
-    /// Passes a turn's messages to the shards. Waits while the link is not up or the window is full. Nothing is read
-    /// meanwhile, which applies backpressure to the peer.
+    /// Passes a turn's messages to the shards. Waits while the link is not up, the window is full, or deliveries have no
+    /// room. Nothing is read meanwhile, which applies backpressure to the peer.
     pub(super) async fn take(&mut self, mut turn: Frame, attachments: Vec<Bytes>) -> Result<(), Status> {
         if !turn.rest.direct.is_empty() {
             self.take_unqueued(std::mem::take(&mut turn.rest.direct)).await?;
@@ -55,8 +56,11 @@ impl Incoming {
         if decoded.is_empty() {
             return Ok(());
         }
-        let weight: usize = decoded.iter().map(|(_, message)| messages::weight(message)).sum();
-        let share = u32::try_from(weight.min(links.config.window)).unwrap_or(u32::MAX);
+        let weight = Weight::of(&decoded);
+        if weight.deliveries > 0 {
+            links.config.memory.pool(Purpose::Deliveries).room().await;
+        }
+        let share = u32::try_from(weight.total.min(links.config.window)).unwrap_or(u32::MAX);
         let gone = |_| Status::unavailable("the node is stopping");
         let mut permit = window.clone().acquire_many_owned(share).await.map_err(gone)?;
         loop {

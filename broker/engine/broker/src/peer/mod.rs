@@ -32,9 +32,10 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use warren_memory::{Budget, Purpose};
 use warren_peer::direct::DirectMessage;
 use warren_peer::subscribers::Notice;
-use warren_queue_messages::QueueMessage;
+use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_store::ClusterId;
 use warren_trust::{Stream, Trust};
@@ -63,11 +64,14 @@ pub struct LinkConfig {
     /// Authenticates the nodes of the cluster.
     pub trust: Trust,
     /// The bytes that may be queued for a stalled peer. Beyond that the link is reset, and the queues retransmit from
-    /// their own state when it is up again.
+    /// their own state when it is up again. A third of it may be in flight to mirrors that catch up.
     pub budget: usize,
     /// The bytes of one peer's messages that may wait in the shards' mailboxes. Beyond that, reading from its stream
-    /// pauses.
+    /// pauses. The same limit applies to the deliveries that are queued for a peer, and to the
+    /// recent entries that both ends keep.
     pub window: usize,
+    /// The node's memory budget.
+    pub memory: Budget,
     /// How long a peer may take to accept the connection, and to answer the hello.
     pub handshake: Duration,
     /// The initial and the maximum delay between two attempts to reach a peer.
@@ -88,11 +92,46 @@ impl LinkConfig {
             trust: Trust::everybody(),
             budget: 64 << 20,
             window: 16 << 20,
+            memory: Budget::default(),
             handshake: Duration::from_secs(3),
             backoff: (Duration::from_millis(50), Duration::from_secs(1)),
             keep_alive: Duration::from_millis(500),
             keep_alive_timeout: Duration::from_secs(3),
         }
+    }
+
+    /// Lowers the limits, so that the buffers for this many peers fit into their share of `memory`.
+    #[must_use]
+    pub fn within(self, memory: &Budget, peers: usize) -> Self {
+        /// The number of buffers per peer that `window` limits.
+        const WINDOWS: usize = 4;
+        const MIN_WINDOW: usize = 1 << 20;
+        let share = memory.pool(Purpose::Peers).limit();
+        let window = (share / peers.max(1) / WINDOWS).max(MIN_WINDOW).min(self.window);
+        Self { budget: self.budget.min(share), window, memory: memory.clone(), ..self }
+    }
+}
+
+/// The size of a batch of messages in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Weight {
+    total: usize,
+    /// The part that goes to clients.
+    deliveries: usize,
+}
+
+impl Weight {
+    fn of(messages: &[(QueueId, QueueMessage)]) -> Self {
+        use ToEntry::{Deliver, Fetched, Got, Read};
+        let mut weight = Self::default();
+        for (_, message) in messages {
+            let bytes = warren_peer::messages::weight(message);
+            weight.total += bytes;
+            if let QueueMessage::ToEntry(_, Deliver { .. } | Read { .. } | Got { .. } | Fetched { .. }) = message {
+                weight.deliveries += bytes;
+            }
+        }
+        weight
     }
 }
 

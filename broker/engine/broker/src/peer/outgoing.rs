@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
+use warren_memory::{Pool, Reservation};
 use warren_peer::direct::DirectMessage;
 use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
@@ -25,7 +26,7 @@ use warren_peer::{direct, messages, turns};
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, QueueId};
 
-use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, frames, grpc};
+use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, Weight, frames, grpc};
 
 /// A peer is stalled if it has accepted nothing for this many milliseconds, plus the transfer time of its last turn.
 const STALL_TIMEOUT_MS: u64 = 10_000;
@@ -34,8 +35,14 @@ const MIN_BYTES_PER_MS: usize = 1_000;
 /// The hard limit of a send queue, as a multiple of the budget.
 const MAX_BUDGET_FACTOR: usize = 16;
 
-/// The messages of one turn for one peer, and their size in bytes.
-type Batch = (Payload, usize);
+/// The messages of one turn for one peer.
+struct Batch {
+    messages: Payload,
+    /// Their size in bytes.
+    weight: usize,
+    /// Accounts for the deliveries among them.
+    deliveries: Option<Reservation>,
+}
 
 enum Payload {
     Queues(Vec<(QueueId, QueueMessage)>),
@@ -59,8 +66,9 @@ impl LinkHandle {
     /// reset if the queue exceeds the budget and the peer is stalled.
     pub fn send(&self, messages: Vec<(QueueId, QueueMessage)>) {
         if self.open.load(Relaxed) {
-            let weight = messages.iter().map(|(_, message)| messages::weight(message)).sum();
-            self.waiting.put(Payload::Queues(messages), weight);
+            let weight = Weight::of(&messages);
+            let deliveries = (weight.deliveries > 0).then(|| self.deliveries().charge(weight.deliveries));
+            self.waiting.put(Batch { messages: Payload::Queues(messages), weight: weight.total, deliveries });
         }
     }
 
@@ -77,7 +85,7 @@ impl LinkHandle {
     fn send_unqueued(&self, messages: Vec<Direct>) {
         if self.open.load(Relaxed) && !messages.is_empty() {
             let weight = messages.iter().map(Direct::encoded_len).sum();
-            self.waiting.put(Payload::Direct(messages), weight);
+            self.waiting.put(Batch { messages: Payload::Direct(messages), weight, deliveries: None });
         }
     }
 
@@ -85,6 +93,21 @@ impl LinkHandle {
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.bytes()
+    }
+
+    /// Whether more than [`LinkConfig::budget`] is queued for the peer.
+    pub(crate) fn is_over_budget(&self) -> bool {
+        self.waiting() > self.waiting.budget
+    }
+
+    /// Accounts for the deliveries that are queued for the peer.
+    pub(crate) fn deliveries(&self) -> &Pool {
+        &self.waiting.deliveries
+    }
+
+    /// Limits the entries in flight to the peer's mirrors that are catching up.
+    pub(crate) fn catch_up(&self) -> &Pool {
+        &self.waiting.catch_up
     }
 
     pub(super) fn close(&self) {
@@ -126,17 +149,33 @@ pub(super) struct SendQueue {
     queue: mpsc::UnboundedSender<Batch>,
     progress: Arc<Progress>,
     budget: usize,
+    deliveries: Pool,
+    catch_up: Pool,
     overflow: Notify,
     reset: Notify,
 }
 
 impl SendQueue {
-    fn new(budget: usize) -> (Arc<Self>, Turns) {
+    fn new(config: &LinkConfig) -> (Arc<Self>, Turns) {
         let (queue, receiver) = mpsc::unbounded_channel();
         let progress = Arc::new(Progress::new());
-        let turns =
-            Turns { receiver, progress: progress.clone(), pending: VecDeque::new(), pending_direct: VecDeque::new() };
-        (Arc::new(Self { queue, progress, budget, overflow: Notify::new(), reset: Notify::new() }), turns)
+        let turns = Turns {
+            receiver,
+            progress: progress.clone(),
+            pending: VecDeque::new(),
+            pending_deliveries: None,
+            pending_direct: VecDeque::new(),
+        };
+        let queue = Self {
+            queue,
+            progress,
+            budget: config.budget,
+            deliveries: Pool::new(config.window),
+            catch_up: Pool::new(config.budget / 3),
+            overflow: Notify::new(),
+            reset: Notify::new(),
+        };
+        (Arc::new(queue), turns)
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -148,8 +187,8 @@ impl SendQueue {
         self.reset.notify_one();
     }
 
-    fn put(&self, messages: Payload, weight: usize) {
-        let before = self.progress.bytes.fetch_add(weight, Relaxed);
+    fn put(&self, batch: Batch) {
+        let before = self.progress.bytes.fetch_add(batch.weight, Relaxed);
         if before == 0 {
             self.progress.record_sent(0);
         }
@@ -160,7 +199,7 @@ impl SendQueue {
             return;
         }
         // This fails only if the stream has ended, in which case the link is about to go down.
-        let _ = self.queue.send((messages, weight));
+        let _ = self.queue.send(batch);
     }
 }
 
@@ -169,6 +208,8 @@ pub(super) struct Turns {
     receiver: mpsc::UnboundedReceiver<Batch>,
     progress: Arc<Progress>,
     pending: VecDeque<(QueueId, QueueMessage)>,
+    /// Accounts for the deliveries in `pending`.
+    pending_deliveries: Option<Reservation>,
     pending_direct: VecDeque<Direct>,
 }
 
@@ -179,9 +220,19 @@ pub(super) struct Outbound {
     pub(super) direct: Vec<Direct>,
     /// An upper bound on their weight, in bytes.
     pub(super) weight: usize,
+    /// Accounts for the deliveries of the batches that end in this turn.
+    pub(super) deliveries: Option<Reservation>,
 }
 
 impl Outbound {
+    fn add_deliveries(&mut self, more: Option<Reservation>) {
+        match (&mut self.deliveries, more) {
+            (Some(deliveries), Some(more)) => deliveries.resize(deliveries.bytes() + more.bytes()),
+            (None, more) => self.deliveries = more,
+            (_, None) => {}
+        }
+    }
+
     /// The turn for a peer that accepts no attachments.
     pub(super) fn into_plain(self) -> Turn {
         Turn { direct: self.direct, ..turns::encode_plain(self.messages) }
@@ -211,6 +262,9 @@ impl Stream for Turns {
                     break;
                 }
                 turn.messages.extend(this.pending.pop_front());
+                if this.pending.is_empty() {
+                    turn.add_deliveries(this.pending_deliveries.take());
+                }
             } else if let Ok(batch) = this.receiver.try_recv() {
                 this.take(batch, &mut turn);
             } else {
@@ -224,12 +278,16 @@ impl Stream for Turns {
 
 impl Turns {
     /// Adds a whole batch to the turn if it fits, and otherwise makes it pending. No older message may be pending.
-    fn take(&mut self, (messages, weight): Batch, turn: &mut Outbound) {
+    fn take(&mut self, Batch { messages, weight, deliveries }: Batch, turn: &mut Outbound) {
         self.progress.bytes.fetch_sub(weight, Relaxed);
         match messages {
-            Payload::Queues(messages) if turn.weight + weight > TURN_BYTES => self.pending = messages.into(),
+            Payload::Queues(messages) if turn.weight + weight > TURN_BYTES => {
+                self.pending = messages.into();
+                self.pending_deliveries = deliveries;
+            }
             Payload::Queues(messages) => {
                 turn.weight += weight;
+                turn.add_deliveries(deliveries);
                 if turn.messages.is_empty() {
                     turn.messages = messages;
                 } else {
@@ -345,7 +403,7 @@ pub(super) struct Outgoing<'a> {
 impl Outgoing<'_> {
     /// Creates the send queue of the stream.
     pub(super) fn queue(&self) -> (Arc<SendQueue>, Turns) {
-        SendQueue::new(self.links.config.budget)
+        SendQueue::new(&self.links.config)
     }
 
     /// Validates the peer's response to the hello, and keeps the stream registered until `transport` ends or the stream

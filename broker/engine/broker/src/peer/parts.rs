@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 use rustc_hash::FxHashMap;
 use tokio::task::JoinHandle;
+use warren_memory::Reservation;
 use warren_peer::link::Turn;
 use warren_peer::{messages, turns};
 use warren_queue_messages::QueueMessage;
@@ -31,12 +32,19 @@ enum Current {
     Sending(usize, Bytes),
 }
 
+struct Waiting {
+    queue: QueueId,
+    message: QueueMessage,
+    weight: usize,
+    /// Accounts for the deliveries among this message and earlier ones.
+    deliveries: Option<Reservation>,
+}
+
 /// The large messages for a peer, and the messages behind them in their queues.
 #[derive(Default)]
 pub(super) struct Splitter {
     current: Option<(QueueId, Current)>,
-    /// With their weights.
-    waiting: VecDeque<(QueueId, QueueMessage, usize)>,
+    waiting: VecDeque<Waiting>,
     bytes: usize,
     /// The number of current and waiting messages by queue. Partitions count as their queue.
     counts: FxHashMap<QueueId, usize>,
@@ -48,25 +56,31 @@ impl Splitter {
         self.bytes < MAX_MESSAGE_BYTES
     }
 
-    /// Keeps the messages that must wait, and returns the others. `weight` is that of all messages together.
+    /// Keeps the messages that must wait, and returns the others. `weight` is that of all messages together,
+    /// and `deliveries` accounts for the deliveries among them.
     pub(super) fn hold(
         &mut self,
         messages: Vec<(QueueId, QueueMessage)>,
         weight: usize,
+        deliveries: Option<Reservation>,
     ) -> Vec<(QueueId, QueueMessage)> {
         if self.counts.is_empty() && weight <= TURN_BYTES {
             return messages;
         }
         let mut others = Vec::new();
+        let before = self.waiting.len();
         for (queue, message) in messages {
             let weight = messages::weight(&message);
             if weight > TURN_BYTES || self.counts.contains_key(&queue.base()) {
                 *self.counts.entry(queue.base()).or_default() += 1;
                 self.bytes += weight;
-                self.waiting.push_back((queue, message, weight));
+                self.waiting.push_back(Waiting { queue, message, weight, deliveries: None });
             } else {
                 others.push((queue, message));
             }
+        }
+        if let Some(last) = self.waiting.range_mut(before..).next_back() {
+            last.deliveries = deliveries;
         }
         others
     }
@@ -104,7 +118,9 @@ impl Splitter {
     /// Takes one turn's worth of the ordinary messages at the front.
     fn release(&mut self) -> Vec<(QueueId, QueueMessage)> {
         let (mut released, mut total) = (Vec::new(), 0);
-        while let Some((queue, message, weight)) = self.waiting.pop_front_if(|(.., next)| total + *next <= TURN_BYTES) {
+        while let Some(Waiting { queue, message, weight, .. }) =
+            self.waiting.pop_front_if(|next| total + next.weight <= TURN_BYTES)
+        {
             total += weight;
             self.count_down(queue);
             released.push((queue, message));
@@ -114,7 +130,7 @@ impl Splitter {
     }
 
     fn start_encoding(&mut self) {
-        if let Some((queue, message, weight)) = self.waiting.pop_front() {
+        if let Some(Waiting { queue, message, weight, .. }) = self.waiting.pop_front() {
             self.bytes -= weight;
             let task =
                 warren_tasks::spawn_blocking(move || turns::encode_plain([(queue, message)]).encode_to_vec().into());

@@ -19,13 +19,16 @@ use warren_shard::Shard;
 use warren_shard::step::{AlarmKind, Effects, Input, QueueInfo, QueueStatus, ToChannel};
 use warren_store::{GroupCommit, Submission};
 
+use super::accounts::{Accounts, is_sheddable};
 use super::longest_turn::LongestTurn;
 use super::mailbox::Mail;
+use super::read_queue::Read;
 use super::reader::Readers;
 use super::{CatalogRequests, clock, now};
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::traces::Traces;
 use crate::peer::LinkHandle;
+use crate::ports::Events;
 use crate::transfer::{Moves, ToMover};
 
 /// The maximum number of mailbox items per turn. A turn usually takes everything that arrived during the previous one,
@@ -72,6 +75,7 @@ pub(super) struct Driver {
     shard: Shard,
     commit: GroupCommit,
     readers: Readers,
+    accounts: Accounts,
     lease: Arc<AtomicU64>,
     catalog: Arc<dyn CatalogRequests>,
     /// The links that are up, as of the last mailbox item. So a message is only sent on the link that the shard knew
@@ -83,7 +87,7 @@ pub(super) struct Driver {
     longest_turn: Arc<LongestTurn>,
     /// The dead-letter exchanges of queues that have one.
     dead_letters: FxHashMap<QueueId, DeadLetter>,
-    connections: FxHashMap<u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>>,
+    connections: FxHashMap<u64, Events>,
     /// Whether a turn since the last tick has had events for more connections than one publisher and one consumer.
     has_many_clients: bool,
     /// When the shard last received the allowance.
@@ -102,13 +106,21 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(number: usize, shard: Shard, commit: GroupCommit, readers: Readers, node: NodeContext) -> Self {
+    pub(super) fn new(
+        number: usize,
+        shard: Shard,
+        commit: GroupCommit,
+        readers: Readers,
+        accounts: Accounts,
+        node: NodeContext,
+    ) -> Self {
         let NodeContext { lease, catalog, transfers, traces, incidents, longest_turn } = node;
         Self {
             number,
             shard,
             commit,
             readers,
+            accounts,
             lease,
             catalog,
             links: FxHashMap::default(),
@@ -146,7 +158,7 @@ impl Driver {
                 timer.as_mut().reset(Instant::now() + Duration::from_micros(due.micros_since(now())));
                 armed_at = Some(due);
             }
-            let has_more_work = self.greet() | self.advance_queries() | self.shard.has_partition_requests();
+            let has_more_work = self.greet() | self.advance_queries() | self.shard.has_work();
             let is_idle = self.shard.needs_no_ticks_within(IDLE_TICK + TICK.as_micros() as u64);
             let ticks = if is_idle { &mut idle_ticks } else { &mut ticks };
             let mut is_tick = false;
@@ -185,6 +197,7 @@ impl Driver {
             }
             // The mail may have the answers whose timeouts the tick checks.
             if is_tick {
+                self.accounts.on_tick();
                 self.inputs.push(Input::Tick);
             }
             self.turn();
@@ -222,7 +235,9 @@ impl Driver {
                 self.inputs.push(input);
             }
             Mail::Inputs(mut inputs) => self.inputs.append(&mut inputs),
+            Mail::Read(completed) => self.inputs.push(self.accounts.on_read(*completed)),
             Mail::Peer(from, messages, permit) => {
+                self.accounts.on_messages(from.node, &messages);
                 self.inputs.push(Input::Peer { from, messages });
                 self.permits.push(permit);
             }
@@ -276,6 +291,9 @@ impl Driver {
             self.allowance_at = began.now;
             self.inputs.insert(0, Input::Allowance(self.catalog.allowance().as_micros() as u64));
         }
+        if let Some(congestion) = self.accounts.congestion(&self.links) {
+            self.inputs.insert(0, congestion);
+        }
         self.shard.turn(began, self.inputs.drain(..), &mut self.effects);
         self.checks.run(|| self.shard.check_invariants());
         // Check the lease at the last moment before anything is sent (§6.7): the turn may have
@@ -313,13 +331,18 @@ impl Driver {
             self.commit.submit(Submission { shard: self.number, ticket, writes, to_store, to_disk });
         }
         self.effects.writes = reusable(writes);
+        self.accounts.on_sending(&messages);
         self.send(&mut messages);
         self.reply(&mut replies);
         (self.effects.messages, self.effects.replies) = (reusable(messages), reusable(replies));
+        self.accounts.end_turn(&self.shard);
         for request in reads {
-            match request.run.and_then(|_| self.shard.stored_log(request.queue)) {
-                Some(log) => self.readers.read_offloaded(self.number, &request, log),
-                None => self.readers.read(self.number, request),
+            let offloaded = request.run.and_then(|_| self.shard.stored_log(request.queue));
+            let outlet = request.outlet.and_then(|outlet| self.accounts.pool(outlet, &self.links)).cloned();
+            let read = Read { shard: self.number, request, outlet };
+            match offloaded {
+                Some(log) => self.readers.read_offloaded(read, log),
+                None => self.readers.read(read),
             }
         }
         for job in jobs {
@@ -375,8 +398,11 @@ impl Driver {
                 }
             }
         }
-        for (node, messages) in peers {
+        for (node, mut messages) in peers {
             if let Some(link) = self.links.get(&node) {
+                if link.is_over_budget() {
+                    messages.retain(|(queue, message)| !is_sheddable(&self.shard, node, *queue, message));
+                }
                 link.send(messages);
             }
         }
@@ -399,8 +425,7 @@ impl Driver {
         });
         for (connection, events) in replies {
             if let Some(to) = self.connections.get(&connection) {
-                // If the connection has ended, it is about to unregister.
-                let _ = to.send(events);
+                to.send(events);
             }
         }
     }

@@ -8,9 +8,11 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::Shard;
-use warren_shard::step::{Input, QueueStatus, ToChannel};
+use warren_shard::step::{Input, QueueStatus};
 
+use super::reader::Completed;
 use crate::peer::LinkHandle;
+use crate::ports::Events;
 
 /// An item in a shard's mailbox.
 pub(super) enum Mail {
@@ -20,12 +22,14 @@ pub(super) enum Mail {
     Inputs(Vec<Input>),
     /// Messages from a peer, and their share of its window.
     Peer(Process, Vec<(QueueId, QueueMessage)>, Arc<OwnedSemaphorePermit>),
+    /// The result of a read of the log.
+    Read(Box<Completed>),
     /// The link to a process is up.
     LinkUp(Process, LinkHandle),
     /// The link to a node broke.
     LinkDown(NodeId),
     /// Where to send the events of a connection.
-    Register(u64, mpsc::UnboundedSender<Vec<(u16, ToChannel)>>),
+    Register(u64, Events),
     /// The connection has ended.
     Unregister(u64),
     /// A request for the status of these queues, or of all.

@@ -11,6 +11,7 @@
 //! - `standby.rs`: reads queues for a standby site, and updates its copies
 //! - `archive.rs`: the archiver's view of the queues
 
+mod accounts;
 mod archive;
 pub mod batch;
 mod browsing;
@@ -19,6 +20,7 @@ mod longest_turn;
 mod lookup;
 mod mailbox;
 mod positions;
+mod read_queue;
 mod reader;
 mod recovery;
 mod repairs;
@@ -33,21 +35,24 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use warren_bucket::Bucket;
 use warren_membership::clock::read as clock;
+use warren_memory::{Budget, Pool, Purpose};
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
 use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
-use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus, ToChannel};
+use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
 
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::traces::Traces;
 use crate::peer::{LinkEvents, LinkHandle};
+use crate::ports::Events;
 use crate::process::restart;
 use crate::storage::offloaded::OffloadedReader;
 use crate::transfer::{Reports, ToMover};
+use accounts::Accounts;
 use driver::{Driver, NodeContext};
 use longest_turn::LongestTurn;
 use mailbox::{Mail, Mailbox};
@@ -84,6 +89,8 @@ pub struct ShardsConfig {
     pub count: usize,
     /// The settings of each shard.
     pub settings: warren_shard::Settings,
+    /// The node's memory budget.
+    pub memory: Budget,
     /// Where logs are stored.
     pub store: Arc<dyn LogStore>,
     /// Where offloaded entries are read from.
@@ -167,8 +174,9 @@ impl Shards {
         )?;
         let throttle = Arc::<Throttle>::default();
         let offloaded = OffloadedReader::new(config.bucket, config.incidents.clone());
+        let results = config.memory.pool(Purpose::Reads).clone();
         let readers =
-            Readers::start(config.store.clone(), offloaded.clone(), mailboxes.clone(), Arc::clone(&throttle))?;
+            Readers::start(config.store.clone(), offloaded.clone(), mailboxes.clone(), Arc::clone(&throttle), results)?;
         let lease = Arc::new(AtomicU64::new(0));
         let (traces, longest_turn) = (Arc::<Traces>::default(), Arc::<LongestTurn>::default());
         let node = NodeContext {
@@ -179,8 +187,10 @@ impl Shards {
             traces: Arc::clone(&traces),
             longest_turn: Arc::clone(&longest_turn),
         };
+        let mover = Pool::new(config.memory.pool(Purpose::Copies).limit() / 2);
         for (number, (shard, mails)) in shards.into_iter().zip(mails).enumerate() {
-            let driver = Driver::new(number, shard, commit.clone(), readers.clone(), node.clone());
+            let accounts = Accounts::new(config.me.node, &config.memory, &mover);
+            let driver = Driver::new(number, shard, commit.clone(), readers.clone(), accounts, node.clone());
             warren_tasks::spawn("shard", driver.run(mails));
         }
         Ok(Self {
@@ -250,7 +260,7 @@ impl Shards {
     }
 
     /// Sends events for this connection to `to` from now on, all events of a turn together.
-    pub fn register(&self, connection: u64, to: mpsc::UnboundedSender<Vec<(u16, ToChannel)>>) {
+    pub fn register(&self, connection: u64, to: Events) {
         self.broadcast(|| Mail::Register(connection, to.clone()));
     }
 
@@ -413,5 +423,5 @@ fn fatal(what: &str, error: &StoreError) -> ! {
         tracing::error!(%error, "cannot restart the node automatically");
     }
     tracing::error!(%error, "{what}; exiting: restart the node once the cause is fixed");
-    std::process::abort()
+    restart::abort()
 }

@@ -25,6 +25,7 @@ use warren_shard::step::{CatalogRequest, Input, Local, QueueInfo, QueueStatus, T
 use warren_store::{ClusterId, LogStore, MemoryStore, Options, open};
 
 use super::{CatalogRequests, Shards, ShardsConfig, now};
+use crate::delivery::events;
 use crate::peer::{LinkConfig, Links};
 
 const QUEUE: QueueId = QueueId(1);
@@ -152,6 +153,7 @@ struct Node {
 impl Node {
     async fn start(catalog: &Arc<Catalog>, me: Process, store: Arc<dyn LogStore>, address: Option<SocketAddr>) -> Self {
         let shards = Shards::start(ShardsConfig {
+            memory: warren_memory::Budget::default(),
             bucket: None,
             me,
             count: 2,
@@ -195,7 +197,7 @@ fn introduce(nodes: &[&Node]) {
 /// A client's channel on a node.
 struct Client<'a> {
     node: &'a Node,
-    events: mpsc::UnboundedReceiver<Vec<(u16, ToChannel)>>,
+    events: events::Receiver,
     session: Session,
     published: u64,
     unconfirmed: BTreeSet<u64>,
@@ -205,7 +207,7 @@ struct Client<'a> {
 
 impl<'a> Client<'a> {
     fn connect(node: &'a Node) -> Self {
-        let (to, events) = mpsc::unbounded_channel();
+        let (to, events) = events::channel(None);
         node.shards.register(CONNECTION, to);
         let session = Session::new(node.process, CONNECTION, CHANNEL, 0);
         Self {
@@ -436,6 +438,7 @@ async fn a_shard_whose_turns_outlast_a_tick_still_reads_its_mailbox() {
     settings.drain_timeout = 0;
     settings.replica.proposal_retry = 0;
     let shards = Shards::start(ShardsConfig {
+        memory: warren_memory::Budget::default(),
         bucket: None,
         me: process(1, 1),
         count: 1,

@@ -8,11 +8,10 @@ use parking_lot::{Condvar, Mutex};
 use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::ReadRequest;
 
+use super::read_queue::Read;
+
 /// How far ahead of the budget the reads for replicas that have nearly caught up may run.
 const MAX_BURST: Duration = Duration::from_secs(1);
-
-/// A read with the number of its shard.
-pub(super) type Read = (usize, ReadRequest);
 
 /// The budget, and the reads that wait for it.
 #[derive(Default)]
@@ -31,7 +30,7 @@ struct State {
     free_at: Option<Instant>,
     /// One read for each replica. The lowest queue goes first: if all shared the budget, each might get
     /// less than its publishers add, and none would catch up.
-    waiting: BTreeMap<(QueueId, usize, u64), ReadRequest>,
+    waiting: BTreeMap<(QueueId, usize, u64), Read>,
     is_closed: bool,
 }
 
@@ -57,8 +56,8 @@ impl State {
 
     /// Takes the next read that may start.
     fn take(&mut self, now: Instant) -> Option<Read> {
-        let key = *self.waiting.iter().find(|(_, request)| self.start_of(request, now).is_none())?.0;
-        Some((key.1, self.waiting.remove(&key)?))
+        let key = *self.waiting.iter().find(|(_, read)| self.start_of(&read.request, now).is_none())?.0;
+        self.waiting.remove(&key)
     }
 }
 
@@ -74,15 +73,16 @@ impl Throttle {
     }
 
     /// Queues a read that is subject to the limit for [`Throttle::next`]; returns any other read.
-    pub(super) fn admit(&self, (shard, request): Read) -> Option<Read> {
+    pub(super) fn admit(&self, read: Read) -> Option<Read> {
+        let request = &read.request;
         if request.mirror.is_none() {
-            return Some((shard, request));
+            return Some(read);
         }
         let mut state = self.state.lock();
-        if !state.limits(&request) {
-            return Some((shard, request));
+        if !state.limits(request) {
+            return Some(read);
         }
-        state.waiting.insert((request.queue, shard, request.request), request);
+        state.waiting.insert((request.queue, read.shard, request.request), read);
         self.changed.notify_one();
         None
     }
@@ -102,7 +102,7 @@ impl Throttle {
             if let Some(read) = state.take(now) {
                 return Some(read);
             }
-            match state.waiting.values().filter_map(|request| state.start_of(request, now)).min() {
+            match state.waiting.values().filter_map(|read| state.start_of(&read.request, now)).min() {
                 Some(start) => drop(self.changed.wait_until(&mut state, start)),
                 None => self.changed.wait(&mut state),
             }
@@ -126,7 +126,16 @@ mod tests {
 
     fn read(queue: u64, node: u64, is_close: bool) -> Read {
         let mirror = Some(CatchUp { node: NodeId(node), is_close });
-        (0, ReadRequest { request: queue, queue: QueueId(queue), first: Index(1), max_bytes: 1, mirror, run: None })
+        let request = ReadRequest {
+            request: queue,
+            queue: QueueId(queue),
+            first: Index(1),
+            max_bytes: 1,
+            mirror,
+            run: None,
+            outlet: None,
+        };
+        Read { shard: 0, request, outlet: None }
     }
 
     #[test]
@@ -134,18 +143,18 @@ mod tests {
         let throttle = Throttle::default();
         throttle.set(Some(1_000), [(QueueId(1), NodeId(7)), (QueueId(2), NodeId(7))].into());
         assert!(throttle.admit(read(1, 8, false)).is_some(), "an old replica");
-        assert_eq!([2, 1].map(|queue| throttle.admit(read(queue, 7, false))), [None, None]);
+        assert!([2, 1].into_iter().all(|queue| throttle.admit(read(queue, 7, false)).is_none()));
 
         let (start, mut state) = (Instant::now(), throttle.state.lock());
         let at = |millis| start + Duration::from_millis(millis);
-        assert_eq!(state.take(at(0)), Some(read(1, 7, false)));
-        state.charge(&read(1, 7, false).1, 500, at(0));
-        state.charge(&read(1, 7, true).1, 250, at(0));
-        state.charge(&read(1, 8, false).1, 9_000, at(0));
-        assert_eq!(state.take(at(749)), None);
-        assert_eq!(state.take(at(750)), Some(read(2, 7, false)));
+        assert_eq!(state.take(at(0)).map(|read| read.request.queue), Some(QueueId(1)));
+        state.charge(&read(1, 7, false).request, 500, at(0));
+        state.charge(&read(1, 7, true).request, 250, at(0));
+        state.charge(&read(1, 8, false).request, 9_000, at(0));
+        assert!(state.take(at(749)).is_none());
+        assert_eq!(state.take(at(750)).map(|read| read.request.queue), Some(QueueId(2)));
 
-        let close = read(1, 7, true).1;
+        let close = read(1, 7, true).request;
         assert_eq!(state.start_of(&close, at(0)), None, "confirms may wait for it");
         state.charge(&close, 1_000, at(0));
         assert_eq!(state.start_of(&close, at(0)), Some(at(750)));
@@ -155,11 +164,11 @@ mod tests {
     fn a_read_stops_waiting_when_its_move_ends() {
         let throttle = Throttle::default();
         throttle.set(Some(1), [(QueueId(1), NodeId(7))].into());
-        throttle.charge(&read(1, 7, false).1, 1 << 20);
-        assert_eq!(throttle.admit(read(1, 7, false)), None);
+        throttle.charge(&read(1, 7, false).request, 1 << 20);
+        assert!(throttle.admit(read(1, 7, false)).is_none());
         throttle.set(Some(1), BTreeSet::new());
-        assert_eq!(throttle.next(), Some(read(1, 7, false)));
+        assert_eq!(throttle.next().map(|read| read.request.queue), Some(QueueId(1)));
         throttle.close();
-        assert_eq!(throttle.next(), None);
+        assert!(throttle.next().is_none());
     }
 }

@@ -111,7 +111,7 @@ impl PageStore for SpillFile {
         if let Err(error) = self.try_read(id, page) {
             tracing::error!(%error, "cannot read the state of a backlog; restarting the node, which rebuilds it");
             tracing::error!(error = %restart::in_place(), "cannot restart the node automatically");
-            std::process::abort();
+            restart::abort();
         }
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use rustc_hash::FxHashSet;
-use tokio::sync::mpsc;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::keys::Key;
@@ -14,6 +13,7 @@ use warren_replication::stream_state::StreamState;
 use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, Refusal, ToChannel};
 
+use crate::delivery::events;
 use crate::operations::Published;
 use crate::ports::Broker;
 use crate::shard::batch::Batch;
@@ -32,7 +32,7 @@ static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
 pub struct LocalChannel {
     broker: Arc<dyn Broker>,
     session: Session,
-    events: mpsc::UnboundedReceiver<Vec<(u16, ToChannel)>>,
+    events: events::Receiver,
     /// Events that were received but not processed yet.
     buffered: Vec<ToChannel>,
     queues: FxHashSet<QueueId>,
@@ -82,7 +82,7 @@ impl LocalChannel {
 
     pub(super) fn of_kind(broker: Arc<dyn Broker>, kind: SessionKind) -> Self {
         let connection = FIRST_CONNECTION + next();
-        let (to, events) = mpsc::unbounded_channel();
+        let (to, events) = events::channel(None);
         broker.register(connection, to);
         let session = Session { kind, ..Session::new(broker.process(), connection, CHANNEL, 0) };
         Self { broker, session, events, buffered: Vec::new(), queues: FxHashSet::default(), sequence: 0 }

@@ -9,6 +9,7 @@ use warren_replication::types::{Process, Session};
 
 use super::mover::{Mover, Outgoing};
 use super::{Moves, Reports};
+use crate::delivery::events;
 use crate::ports::{QueueAccess, Routing};
 
 /// The maximum number of batches per iteration, which limits how long the catalog stays locked.
@@ -38,13 +39,17 @@ async fn move_messages(
 ) {
     let session = Session::mover(me);
     let mut mover = Mover::new(session, Arc::clone(&routing), max_properties_size);
-    let (to, mut answers) = mpsc::unbounded_channel();
+    let (to, mut answers) = events::channel(None);
     queues.register(session.connection, to);
     let (mut moved, mut answered) = (Vec::new(), Vec::new());
     loop {
         tokio::select! {
             count = moves.recv_many(&mut moved, MAX_BATCHES) => if count == 0 { return },
-            count = answers.recv_many(&mut answered, MAX_BATCHES) => if count == 0 { return },
+            first = answers.recv() => {
+                let Some(first) = first else { return };
+                answered.push(first);
+                answered.extend(std::iter::from_fn(|| answers.try_recv()).take(MAX_BATCHES - 1));
+            }
         }
         let now = Instant::now();
         {

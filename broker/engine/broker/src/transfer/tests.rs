@@ -21,6 +21,7 @@ use super::mover::Mover;
 use crate::delivery::mqtt::Subscriber;
 use crate::ports::Routing;
 use crate::routing::Routes;
+use crate::storage::spool::Spool;
 
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
 const OWNER: Owner = Owner { process: ME, connection: 1 };
@@ -201,7 +202,7 @@ fn an_unroutable_transfer_completes_immediately() {
 fn a_direct_subscriber_receives_a_dead_letter_once_and_does_not_satisfy_at_least_once() {
     let mut world = World::new();
     let (source, transfer) = (world.queue("source"), dead(1, Reason::Expired));
-    let mut subscriber = Subscriber::new(world.routes.subscribers(), "/", "amq.topic", 1 << 20);
+    let mut subscriber = Subscriber::new(world.routes.subscribers(), "/", "amq.topic", 1 << 20, Spool::default());
     subscriber.subscribe("dead/+");
     let to = to("amq.topic", Some("dead.letter"));
     world.moves(source, Some(to.clone()), vec![transfer.clone()]);

@@ -1,17 +1,22 @@
 //! Closes a channel. The client is notified only after the channel's queues have processed the close.
 
+use std::sync::Arc;
+
 use rustc_hash::FxHashSet;
+use warren_memory::Reservation;
 use warren_replication::types::QueueId;
 use warren_shard::step::Local;
 
 use super::Channel;
 use super::barrier::Barrier;
-use crate::context::{Context, ProposalResult, QueueEvent};
+use crate::context::{COPY_SIZE, Context, ProposalResult, QueueEvent};
 
 /// A channel that waits for its queues to process its close.
 pub struct ClosingChannel {
     number: u16,
     barrier: Barrier,
+    /// Covers the publishes that were unconfirmed at the close.
+    _memory: Option<Reservation>,
 }
 
 impl Channel {
@@ -21,10 +26,38 @@ impl Channel {
     pub fn close(mut self, ctx: &mut Context) -> ClosingChannel {
         let consumed: FxHashSet<QueueId> = self.consumers.values().map(|consumer| consumer.queue).collect();
         let mut barrier = Barrier::default();
-        for queue in self.release(ctx) {
+        let affected = self.release(ctx);
+        let memory = self.charge_unconfirmed(ctx, &affected);
+        for queue in affected {
             barrier.add(ctx, self.number, queue, consumed.contains(&queue));
         }
-        ClosingChannel { number: self.number, barrier }
+        ClosingChannel { number: self.number, barrier, _memory: memory }
+    }
+
+    /// Accounts for the publishes that outlive the channel. The barrier skips queues without a leader, so in that case a
+    /// task holds the reservation instead, until the queues have leaders or the publishes have timed out.
+    fn charge_unconfirmed(&self, ctx: &Context, queues: &[QueueId]) -> Option<Reservation> {
+        if self.confirms.waiting() == 0 {
+            return None;
+        }
+        let reservation =
+            ctx.clients.input.publishes.charge(self.confirms.bytes() + self.confirms.copies() * COPY_SIZE);
+        let broker = Arc::clone(&ctx.clients.broker);
+        let queues = queues.to_vec();
+        let have_leaders = move || {
+            let catalog = broker.catalog();
+            queues.iter().all(|queue| catalog.queue(*queue).is_none_or(|queue| queue.assignment.leader.is_some()))
+        };
+        if have_leaders() {
+            return Some(reservation);
+        }
+        let mut changes = ctx.broker().catalog_changes();
+        let elected = async move {
+            while !have_leaders() && changes.changed().await.is_ok() {}
+            drop(reservation);
+        };
+        tokio::spawn(warren_tasks::inherited(tokio::time::timeout(ctx.settings().confirm_timeout, elected)));
+        None
     }
 
     /// Closes the channel without a barrier. Returns the queues in which other clients can observe the effects.

@@ -73,7 +73,12 @@ impl Channel {
     pub fn release_all(&mut self, ctx: &mut Context, sink: &mut impl Sink) -> Result<(), ChannelError> {
         self.grant(ctx, sink, 0, false);
         let is_acquired = |queue| !self.streams.is_stream(queue) && !self.consumers.values().any(|it| it.is_browser);
-        self.parked.drain(..).filter(|it| is_acquired(it.queue)).for_each(|it| ctx.batch.release(it.queue, it.offset));
+        self.parked.retain(|parked| {
+            if is_acquired(parked.queue) {
+                ctx.batch.release(parked.queue, parked.offset);
+            }
+            false
+        });
         self.settle(ctx, sink, 0, true, Disposition::Release)
     }
 

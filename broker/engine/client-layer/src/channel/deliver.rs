@@ -1,5 +1,6 @@
 //! Passes messages from queues and streams to the client, as deliveries to consumers or as the results of gets.
 
+use warren_broker::delivery::parked::HasMessage;
 use warren_message::Message;
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Offset, QueueId};
@@ -22,6 +23,12 @@ pub(super) struct Arrival {
     /// Whether the delivery window counts it. Of the messages of a batch, only the last one counts.
     pub(super) is_in_window: bool,
     pub(super) message: Message,
+}
+
+impl HasMessage for Arrival {
+    fn message(&mut self) -> &mut Message {
+        &mut self.message
+    }
 }
 
 impl Channel {
@@ -97,6 +104,7 @@ impl Channel {
         } else {
             // As in RabbitMQ, the channel's prefetch limit also applies to consumers without acknowledgements.
             self.parked.push_back(arrival);
+            self.parked.limit(|| ctx.claim_spool());
         }
     }
 

@@ -32,10 +32,9 @@ mod transaction;
 mod unacked;
 mod used_queues;
 
-use std::collections::VecDeque;
-
 use bytes::BytesMut;
 use rustc_hash::FxHashMap;
+use warren_broker::delivery::parked::Parked;
 use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::PublishRouter;
 pub use warren_convert::view::Publish;
@@ -120,7 +119,7 @@ pub struct Channel {
     position_request: Option<Box<positions::PendingPosition>>,
     /// Deliveries that exceed `channel_prefetch` or the credit, or that the sink is not ready for. The delivery windows
     /// bound their number.
-    parked: VecDeque<Arrival>,
+    parked: Parked<Arrival>,
     /// A buffer for envelopes and rewritten properties.
     scratch: BytesMut,
 }
@@ -231,7 +230,7 @@ impl Channel {
             shares: None,
             credit: None,
             position_request: None,
-            parked: VecDeque::new(),
+            parked: Parked::default(),
             scratch: BytesMut::new(),
         }
     }

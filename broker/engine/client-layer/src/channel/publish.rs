@@ -17,7 +17,7 @@ use warren_replication::types::{QueueId, SessionKind};
 use warren_shard::step::Refusal;
 
 use super::{Channel, Confirm, Pending, Publish, Rejection, Sink};
-use crate::context::{Context, no_lease};
+use crate::context::{Context, Fanout, no_lease};
 use crate::error::ChannelError;
 
 /// The bytes that each publish costs its connection's budget in addition to its own size.
@@ -223,16 +223,18 @@ impl Channel {
         if mandatory && schedule::may_be_command(&message.properties) {
             self.schedule_commands.insert(sequence, message.clone());
         }
-        for queue in others {
-            self.send_to(ctx, *queue, sequence, message.clone());
+        if others.is_empty() {
+            self.note_target(ctx, *last);
+            ctx.batch.publish(*last, self.session, sequence, message);
+        } else {
+            queues.iter().for_each(|queue| self.note_target(ctx, *queue));
+            ctx.fan_out(Fanout { queues, session: self.session, sequence, message });
         }
-        self.send_to(ctx, *last, sequence, message);
     }
 
     #[inline]
-    fn send_to(&mut self, ctx: &mut Context, queue: QueueId, sequence: u64, message: Message) {
+    fn note_target(&mut self, ctx: &Context, queue: QueueId) {
         self.is_echoed |= self.queues.insert(queue, false, |queue| ctx.queue_exists(queue));
-        ctx.batch.publish(queue, self.session, sequence, message);
     }
 
     fn return_unroutable(&mut self, ctx: &mut Context, sink: &mut impl Sink, mut message: Message) {

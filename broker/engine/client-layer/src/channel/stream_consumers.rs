@@ -1,9 +1,8 @@
 //! Consumers of streams. A leader counts a batch as one message. The channel splits it, applies the prefetch limit to
 //! its messages, and reports the batch as written and acknowledged only once.
 
-use std::collections::VecDeque;
-
 use rustc_hash::{FxHashMap, FxHashSet};
+use warren_broker::delivery::parked::Parked;
 use warren_convert::view::{mark, notify};
 use warren_message::{Malformed, Message};
 use warren_queue_messages::{ReadFrom, Reading};
@@ -36,9 +35,9 @@ struct StreamConsumer {
     /// The number of acknowledgements that the leader does not expect, because their messages share a batch with others.
     surplus: u32,
     /// Messages and batches from the leader. The delivery window bounds them.
-    stored: VecDeque<(Offset, Message)>,
+    stored: Parked<(Offset, Message)>,
     /// The current batch: its next messages, which are empty only at its end, and its further parts.
-    unpacked: VecDeque<(Offset, Message)>,
+    unpacked: Parked<(Offset, Message)>,
     unpacker: Option<Unpacker>,
 }
 
@@ -78,7 +77,7 @@ impl StreamConsumer {
             self.unpacker = Some(Unpacker::new(first, message));
             self.unpack(&skipped);
         }
-        let Some((_, message)) = self.unpacked.front() else { return Some(Next::Skipped) };
+        let Some((_, message)) = self.unpacked.get_mut(0) else { return Some(Next::Skipped) };
         if message.weight().saturating_mul(self.unacked as usize) > MAX_UNPACKED {
             return None;
         }
@@ -203,6 +202,10 @@ impl Channel {
                 message,
             };
             self.on_arrival(ctx, sink, arrival);
+        }
+        if let Some(reader) = self.streams.consumers.get_mut(&consumer) {
+            reader.unpacked.limit(|| ctx.claim_spool());
+            reader.stored.limit(|| ctx.claim_spool());
         }
     }
 }

@@ -12,7 +12,7 @@ use super::publish::Routed;
 use super::settle::{Disposition, dispose};
 use super::unacked::UnackedDelivery;
 use super::{Channel, Pending, Reply, Sink};
-use crate::context::{Context, Retained, no_lease};
+use crate::context::{Context, Retained, Uncommitted, no_lease};
 use crate::error::ChannelError;
 
 /// A commit pauses while this many bytes are unconfirmed, so that it does not monopolize the queues. The publishes of a
@@ -26,6 +26,7 @@ pub(super) struct Publishes {
     /// The memory that they retain, in bytes.
     size: usize,
     retained: Retained,
+    memory: Uncommitted,
 }
 
 impl Publishes {
@@ -39,6 +40,7 @@ impl Publishes {
             return Err(ChannelError::TransactionTooLarge(budget));
         }
         self.retained.set(ctx, self.size)?;
+        self.memory.grow_to(ctx, self.size)?;
         // Copied, because a slice would keep the read buffer alive, with the traffic of other channels in it.
         routed.message = routed.message.detached();
         self.all.push(routed);
@@ -78,6 +80,7 @@ impl Transaction {
 pub(super) struct Commit {
     /// The publishes that have yet to be sent.
     publishes: VecDeque<Routed>,
+    _memory: Uncommitted,
     /// The dispositions to send after the last confirm; `None` once they are sent.
     dispositions: Option<Vec<(u64, UnackedDelivery, Disposition)>>,
     /// Whether a queue has rejected a publish.
@@ -115,7 +118,12 @@ impl Channel {
         publishes: Publishes,
         dispositions: Vec<(u64, UnackedDelivery, Disposition)>,
     ) -> Result<(), ChannelError> {
-        let commit = Commit { publishes: publishes.all.into(), dispositions: Some(dispositions), ..Commit::default() };
+        let commit = Commit {
+            publishes: publishes.all.into(),
+            _memory: publishes.memory,
+            dispositions: Some(dispositions),
+            ..Commit::default()
+        };
         self.continue_commit(ctx, sink, Box::new(commit))
     }
 

@@ -34,6 +34,9 @@ impl Connection {
         let mut context = self.context;
         context.is_closing = true;
         context.stop_tracing();
+        if let Some(streams) = &context.streams {
+            streams.charge_until_confirmed();
+        }
         closing.extend(open.into_iter().map(|channel| channel.close(&mut context)));
         if let Some(events) = context.events() {
             events.connection_closed();

@@ -5,6 +5,7 @@
 //!
 //! A connection's memory is bounded: [`Connection::may_read`] is false while too many publishes are unconfirmed or too
 //! much output is unwritten, and the delivery windows limit what queues send. A single read may exceed the budgets.
+//! The [intake](crate::intake) bounds the input of all connections together.
 
 mod alarm;
 mod closing;
@@ -15,6 +16,7 @@ mod token;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -24,6 +26,7 @@ use warren_broker::delivery::direct::Reply as DirectReply;
 
 use crate::channel::Channel;
 use crate::context::{Context, ProposalResult, QueueEvents};
+use crate::intake::{Intake, Stalled};
 use crate::mailbox;
 use crate::report::{ChannelReport, ConnectionReport, SessionReport, StreamReport};
 use crate::wake::{DeadlineTimer, WakeFilter};
@@ -41,6 +44,7 @@ const MAX_TICK: Duration = Duration::from_secs(30);
 pub struct Connection {
     /// The argument for the methods of this connection's channels.
     pub context: Context,
+    pub(crate) intake: Intake,
     requests: mailbox::Receiver,
     alarm: Alarm,
     token_expiry: Option<Instant>,
@@ -59,6 +63,8 @@ pub struct Connection {
     received: u64,
     sent: u64,
     pending: usize,
+    /// The part of `pending` that has left the protocol's buffer.
+    pub(crate) spooled: usize,
 }
 
 /// An event that the protocol has to handle.
@@ -135,6 +141,7 @@ impl Connection {
             events.connection_created();
         }
         Self {
+            intake: Intake::default(),
             requests,
             alarm: Alarm::new(context.broker().blocked()),
             token_expiry: context.access.token().map(token::expiry),
@@ -148,13 +155,14 @@ impl Connection {
             received: 0,
             sent: 0,
             pending: 0,
+            spooled: 0,
             context,
         }
     }
 
     /// Takes further queue events for the current turn, unless the output exhausts its budget.
     pub(crate) fn more_queue_events(&mut self) -> Option<QueueEvents> {
-        let events = self.has_room().then(|| self.context.queue_events.as_mut()?.try_recv().ok())??;
+        let events = self.has_room().then(|| self.context.queue_events.as_mut()?.try_recv())??;
         Some(self.context.channel_events(events))
     }
 
@@ -182,12 +190,26 @@ impl Connection {
             && self.has_room()
     }
 
-    /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm, a quota or a
-    /// token renewal.
+    /// Whether the driver does not read because the node's memory for publishes is scarce.
+    #[must_use]
+    pub fn waits_for_memory(&self) -> bool {
+        self.intake.is_waiting()
+    }
+
+    /// See [`Intake::poll_check`]. A client can also stall by not reading its output, or by exhausting a storage quota.
+    #[inline]
+    pub(crate) fn poll_intake(&mut self, cx: &mut std::task::Context<'_>, may_read: bool) -> Poll<Result<(), Stalled>> {
+        let throttle = &self.alarm.throttle;
+        let depends_on_client = may_read || !self.has_room() || throttle.is_waiting() && !throttle.will_end();
+        self.intake.poll_check(cx, &self.context.clients.input, depends_on_client)
+    }
+
+    /// Whether the protocol must also stop processing the input that it has buffered, because of an alarm, a quota, a
+    /// token renewal, or a publish that waits for the memory to reach many queues.
     #[must_use]
     #[inline]
     pub fn is_paused(&self) -> bool {
-        self.renewal.is_some() || self.alarm.blocks()
+        self.renewal.is_some() || self.alarm.blocks() || self.context.has_delayed_fanout
     }
 
     /// Whether an alarm or a quota stops publishers. A protocol that can stop them itself uses this instead of
@@ -255,6 +277,14 @@ impl Connection {
         self.sent
     }
 
+    /// The unwritten bytes that the driver has moved from the protocol's buffer to the spool. A protocol that limits its
+    /// output must count them too.
+    #[must_use]
+    #[inline]
+    pub fn spooled(&self) -> usize {
+        self.spooled
+    }
+
     /// Reopens the delivery windows after a turn whose deliveries produced no output. The output must be empty.
     pub fn skip_deliveries(&mut self) {
         self.context.written.end_turn(self.sent);
@@ -296,9 +326,10 @@ impl Connection {
     fn report<'a>(&self, channels: impl Iterator<Item = &'a Channel>) -> ConnectionReport {
         let mut channels: Vec<ChannelReport> = channels.map(|channel| channel.report(&self.context)).collect();
         channels.sort_by_key(|channel| channel.number);
+        let is_paced = self.waits_for_memory() || self.context.has_delayed_fanout;
         ConnectionReport {
             info: Arc::clone(&self.context.info),
-            state: self.alarm.state(),
+            state: if is_paced && !self.alarm.blocks() { "flow" } else { self.alarm.state() },
             received: self.received,
             sent: self.sent,
             pending: self.pending as u64,

@@ -56,6 +56,9 @@ impl Connection {
         if context.pause.take_if(|pause| pause.as_mut().poll(cx).is_ready()).is_some() {
             return Poll::Ready(Event::Alarm);
         }
+        if context.has_delayed_fanout && context.poll_fanouts(cx).is_ready() {
+            return Poll::Ready(Event::Alarm);
+        }
         while !context.proposals.is_empty()
             && let Poll::Ready(joined) = context.proposals.poll_join_next(cx)
         {
@@ -67,7 +70,11 @@ impl Connection {
         match &mut context.inbox {
             // The inbox keeps the waker when the future is dropped.
             Some(inbox) if has_room => pin!(inbox.next()).poll(cx).map(Event::DirectReply),
-            _ => Poll::Pending,
+            Some(inbox) => {
+                inbox.park(cx, &context.clients.settings.spool);
+                Poll::Pending
+            }
+            None => Poll::Pending,
         }
     }
 

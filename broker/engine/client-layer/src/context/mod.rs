@@ -3,6 +3,7 @@
 //! Channels only add to this state. [`Context::flush`] passes it on once per turn, so a message costs no lock and
 //! touches no shared counter.
 
+mod fanouts;
 mod firehose;
 mod lease;
 mod lock;
@@ -10,25 +11,27 @@ mod retained;
 mod topology;
 mod written;
 
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use warren_broker::auth::refused::ErrorLimiter;
 use warren_broker::delivery::direct::{Address, Inbox};
+use warren_broker::delivery::events;
 use warren_broker::delivery::mqtt::{Outbox, Pause};
 use warren_broker::monitoring::counters::{Counters, SharedCounters};
 use warren_broker::operations::{Access, OperationError, Operations, RouteCache};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_broker::shard::batch::Batch;
+use warren_broker::storage::spool::Spool;
 use warren_broker::transfer::history;
 use warren_catalog::{Command, Outcome, Owner};
+use warren_memory::Purpose;
 use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::types::{Process, QueueId, Session, SessionKind};
-use warren_shard::step::ToChannel;
+use warren_shard::step::{Local, ToChannel};
 
 use crate::channel::Stamp;
 use crate::clients::Clients;
@@ -39,10 +42,12 @@ use crate::registry::Registration;
 use crate::report::ConnectionInfo;
 use crate::settings::Settings;
 use crate::streams::Streams;
+use fanouts::Fanouts;
+pub(crate) use fanouts::{COPY_SIZE, Fanout};
 use firehose::Firehose;
 use lease::Lapse;
 pub(crate) use lease::no_lease;
-pub use retained::Retained;
+pub use retained::{Retained, Uncommitted};
 pub use topology::Topology;
 use written::WrittenDeliveries;
 
@@ -72,7 +77,7 @@ pub struct Context {
     /// deliveries by each consumer's window, which reopens only when the socket has taken them, confirms by the publish
     /// budget, and answers by one per request. Demand reports have no such limit, so the connection must keep receiving
     /// even while its socket is blocked. It is created for the first request to a queue.
-    pub(crate) queue_events: Option<mpsc::UnboundedReceiver<QueueEvents>>,
+    pub(crate) queue_events: Option<events::Receiver>,
     pub(crate) routes: RouteCache,
     /// The direct replies that this connection has published since the last flush.
     pub(crate) replies: Vec<(Address, Message)>,
@@ -86,9 +91,15 @@ pub struct Context {
     last_proposal: u64,
     pub(crate) unconfirmed: Unconfirmed,
     pub(crate) account: Account,
-    /// The sum of all [`Retained`] parts.
-    retained: OnceLock<Arc<AtomicUsize>>,
+    /// The sums of all [`Retained`] parts.
+    retained: OnceLock<Arc<retained::Totals>>,
+    /// Created for the first publish to several queues.
+    fanouts: Option<Box<Fanouts>>,
+    /// Whether the connection is paused until [`Self::poll_fanouts`] is ready.
+    pub(crate) has_delayed_fanout: bool,
     pub(crate) written: WrittenDeliveries,
+    /// Whether the connection has needed the spool while that was exhausted. The driver then ends the connection.
+    pub(crate) has_overflowed: bool,
     /// The channels that have confirms to send at the end of the turn.
     pub(crate) confirming: Vec<u16>,
     /// Whether the connection has exclusive queues or is declaring one.
@@ -159,7 +170,10 @@ impl Context {
             unconfirmed: Unconfirmed::default(),
             account: Account::default(),
             retained: OnceLock::new(),
+            fanouts: None,
+            has_delayed_fanout: false,
             written: WrittenDeliveries::default(),
+            has_overflowed: false,
             confirming: Vec::new(),
             owns_queues: false,
             is_closing: false,
@@ -195,6 +209,13 @@ impl Context {
     #[inline]
     pub fn settings(&self) -> &Settings {
         &self.clients.settings
+    }
+
+    /// The spool, for messages that have to wait for the client. The connection ends if the spool is exhausted.
+    pub fn claim_spool(&mut self) -> &Spool {
+        let spool = &self.clients.settings.spool;
+        self.has_overflowed |= spool.is_exhausted();
+        spool
     }
 
     /// The connection's identity.
@@ -318,13 +339,12 @@ impl Context {
         self.protocol_counters.take(&mut self.counters);
         self.routes.flush_counters();
         self.stamp = None;
-        if !self.batch.is_empty() {
-            if self.queue_events.is_none() {
-                let (sender, receiver) = mpsc::unbounded_channel();
-                self.clients.broker.register(self.info.id, sender);
-                self.queue_events = Some(receiver);
-            }
-            self.clients.broker.submit(self.batch.take());
+        if self.fanouts.is_some() {
+            self.flush_fanouts();
+        }
+        if !self.batch.is_empty() && !self.holds_requests() {
+            let requests = self.batch.take();
+            self.submit(requests);
         }
         if !self.replies.is_empty() {
             self.clients.broker.direct().send(std::mem::take(&mut self.replies));
@@ -332,6 +352,16 @@ impl Context {
         if !self.outbox.is_empty() {
             self.pause = self.routes.subscribers().publish(std::mem::take(&mut self.outbox)).or(self.pause.take());
         }
+    }
+
+    #[inline]
+    fn submit(&mut self, requests: Vec<(QueueId, Local)>) {
+        if self.queue_events.is_none() {
+            let (sender, receiver) = events::channel(Some(self.settings().memory.pool(Purpose::Deliveries)));
+            self.clients.broker.register(self.info.id, sender);
+            self.queue_events = Some(receiver);
+        }
+        self.clients.broker.submit(requests);
     }
 
     /// Applies changes of routes, permissions, quotas and tracing. Called at the start of each turn.
@@ -373,6 +403,14 @@ impl Context {
 
     /// Waits for the next answer from a queue or the catalog. Returns `None` if the node is stopping. Cancel safe.
     pub(crate) async fn next_answer(&mut self) -> Option<Answer> {
+        if self.has_delayed_fanout {
+            // Confirms must be handled meanwhile, because they make the room.
+            let events = std::future::poll_fn(|cx| match self.poll_fanouts(cx) {
+                Poll::Ready(()) => Poll::Ready(Some(Default::default())),
+                Poll::Pending => std::pin::pin!(next_queue_events(&mut self.queue_events)).poll(cx),
+            });
+            return events.await.map(|events| Answer::Queues(self.channel_events(events)));
+        }
         tokio::select! {
             Some(events) = next_queue_events(&mut self.queue_events) => Some(Answer::Queues(self.channel_events(events))),
             Some(Ok(result)) = self.proposals.join_next(), if !self.proposals.is_empty() => Some(Answer::Proposal(result)),
@@ -423,6 +461,7 @@ impl Context {
 
 impl Drop for Context {
     fn drop(&mut self) {
+        self.is_closing = true;
         self.stop_tracing();
         self.flush();
         if self.queue_events.is_some() {
@@ -432,7 +471,7 @@ impl Drop for Context {
 }
 
 /// Waits for the next events; `None` if the node is stopping. Cancel safe.
-async fn next_queue_events(receiver: &mut Option<mpsc::UnboundedReceiver<QueueEvents>>) -> Option<QueueEvents> {
+async fn next_queue_events(receiver: &mut Option<events::Receiver>) -> Option<QueueEvents> {
     match receiver {
         Some(receiver) => receiver.recv().await,
         None => std::future::pending().await,

@@ -56,6 +56,11 @@ pub trait StateMachine: Send + 'static {
     /// Whether the driver may read. This is the connection's backpressure; see [`Connection::may_read`].
     fn may_read(&self) -> bool;
 
+    /// The size of the decoded input that the machine has yet to publish, in bytes.
+    fn deferred_bytes(&self) -> usize {
+        0
+    }
+
     /// The heartbeat intervals, which the driver queries once.
     fn heartbeats(&self) -> HeartbeatIntervals {
         HeartbeatIntervals::default()

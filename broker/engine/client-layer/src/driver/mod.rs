@@ -9,6 +9,7 @@
 //!
 //! The driver is generic over the machine, so each protocol's loop is compiled in its own crate without dynamic calls.
 
+mod backlog;
 mod heartbeat;
 mod machine;
 mod turns;
@@ -19,25 +20,42 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tracing::debug;
+use tracing::{debug, warn};
+use warren_memory::{Pool, Reservation};
 
+use crate::connection::Connection;
+use crate::intake::{ALLOWANCE, InputPools, Intake};
 use crate::net::Socket;
+use backlog::{Backlog, FREE_BYTES};
 pub use heartbeat::HeartbeatIntervals;
 pub use machine::{Input, Priority, StateMachine};
 pub use turns::serve;
 
 /// The maximum number of slices in one vectored write.
 const MAX_SLICES: usize = 256;
+/// The bytes that a handshake reserves once its input exceeds the allowance. They cover its frame and its read buffer.
+const LARGE_LOGIN: usize = 512 << 10;
 
 /// The input and output buffers of a protocol's codec.
 pub trait Buffers: Send {
     /// The buffer to read into. Its spare capacity limits the size of the read.
     fn input(&mut self) -> &mut BytesMut;
 
+    /// The same buffer without added capacity. When memory is scarce, the driver sizes it, and may replace it with a copy.
+    fn unread(&mut self) -> &mut BytesMut;
+
     /// The bytes that wait to be written. Over WebSocket, each of its chunks becomes one message.
     fn output(&mut self) -> &mut impl Buf;
+
+    /// Frees the memory of the output buffer, which is empty.
+    fn shrink_output(&mut self);
+
+    /// Whether the client depends on the boundaries of the output's chunks.
+    fn keeps_chunks(&self) -> bool {
+        false
+    }
 
     /// Called when a read finds no input. A protocol with many quiet clients can free its input buffer here.
     fn on_no_input(&mut self) {}
@@ -62,6 +80,12 @@ pub enum Lost {
     /// The client has been silent for two heartbeat intervals.
     #[error("missed heartbeats from client")]
     MissedHeartbeats,
+    /// The client does not accept its output, and the node cannot keep it.
+    #[error("the client's output fits neither in memory nor on disk")]
+    OutputOverflow,
+    /// The client holds memory that other publishers wait for; see [`crate::intake`].
+    #[error("client stalled with an unfinished publish while other publishers waited for its memory")]
+    StalledPublish,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,12 +100,22 @@ enum WriteState {
 pub struct Driver {
     socket: Socket,
     write_state: WriteState,
+    /// The largest size of the protocol's output buffer since it was freed, in bytes.
+    peak_output: usize,
+    backlog: Option<Box<Backlog>>,
+    /// The memory for the input of the handshake.
+    login: Option<Reservation>,
 }
 
 impl Driver {
     /// Takes over a socket whose TLS and WebSocket handshakes are complete.
     pub fn new(socket: impl Into<Socket>) -> Self {
-        Self { socket: socket.into(), write_state: WriteState::Flushed }
+        Self { socket: socket.into(), write_state: WriteState::Flushed, peak_output: 0, backlog: None, login: None }
+    }
+
+    /// Makes a handshake with large frames wait for room in this pool.
+    pub(crate) fn with_login_pool(self, pool: &Pool) -> Self {
+        Self { login: Some(pool.charge(0)), ..self }
     }
 
     /// Reads just enough to decide whether the input begins with one of these protocol headers, without consuming it.
@@ -108,7 +142,14 @@ impl Driver {
     /// A write or the read fails, or the input has ended.
     pub async fn exchange(&mut self, buffers: &mut impl Buffers) -> Result<(), Lost> {
         self.flush(buffers).await?;
-        poll_fn(|cx| self.poll_read(cx, buffers)).await.map(drop)
+        let mut max_bytes = usize::MAX;
+        if let Some(login) = self.login.as_mut().filter(|login| login.bytes() == 0) {
+            match ALLOWANCE.saturating_sub(buffers.unread().len()) {
+                0 => *login = login.pool().reserve(LARGE_LOGIN).await,
+                room => max_bytes = room,
+            }
+        }
+        poll_fn(|cx| self.poll_read(cx, buffers, max_bytes)).await.map(drop)
     }
 
     /// Writes the remaining output, ends it, and discards input until the client closes the socket, all within `timeout`.
@@ -142,23 +183,133 @@ impl Driver {
         }
     }
 
-    /// Reads once, and returns the number of bytes.
-    fn poll_read(&mut self, cx: &mut Context<'_>, buffers: &mut impl Buffers) -> Poll<Result<usize, Lost>> {
-        let read = pin!(self.socket.reader.read_buf(buffers.input())).poll(cx);
+    /// Reads as much as the node's memory allows, and returns the number of bytes.
+    #[inline]
+    fn poll_admitted(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffers: &mut impl Buffers,
+        intake: &mut Intake,
+        pools: &InputPools,
+    ) -> Poll<Result<usize, Lost>> {
+        let Some(admitted) = intake.admit(cx, pools) else { return Poll::Pending };
+        let read = if admitted.is_frugal {
+            self.poll_read_frugally(cx, buffers.unread(), admitted.max_bytes)
+        } else {
+            self.poll_read(cx, buffers, admitted.max_bytes)
+        };
+        let bytes = if let Poll::Ready(Ok(bytes)) = read { bytes } else { 0 };
+        intake.on_read(bytes, buffers.unread().capacity());
+        read
+    }
+
+    /// Reads once into a buffer that its codec has sized.
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffers: &mut impl Buffers,
+        max_bytes: usize,
+    ) -> Poll<Result<usize, Lost>> {
+        let read = self.poll_read_into(cx, buffers.input(), max_bytes);
         if read.is_pending() {
             buffers.on_no_input();
         }
+        read
+    }
+
+    /// Reads once, and leaves a quiet connection without a buffer.
+    fn poll_read_frugally(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        max_bytes: usize,
+    ) -> Poll<Result<usize, Lost>> {
+        if buffer.capacity() == buffer.len() {
+            buffer.reserve(max_bytes);
+        }
+        let read = self.poll_read_into(cx, buffer, max_bytes);
+        if read.is_pending() && buffer.is_empty() {
+            *buffer = BytesMut::new();
+        }
+        read
+    }
+
+    #[inline]
+    fn poll_read_into(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut BytesMut,
+        max_bytes: usize,
+    ) -> Poll<Result<usize, Lost>> {
+        let read = pin!(self.socket.reader.read_buf(&mut buffer.limit(max_bytes))).poll(cx);
         read.map(|read| match read {
             Ok(0) => Err(Lost::Closed),
             read => read.map_err(Lost::Read),
         })
     }
 
+    #[inline]
+    fn spooled_bytes(&self) -> usize {
+        self.backlog.as_ref().map_or(0, |backlog| backlog.spooled_bytes())
+    }
+
+    /// Accounts for the output, or moves it to the spool. After an error, all output is discarded.
+    #[inline]
+    fn limit_output(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &mut Connection,
+        buffers: &mut impl Buffers,
+    ) -> Result<(), Lost> {
+        let is_small = self.peak_output <= FREE_BYTES && self.backlog.is_none() && !buffers.output().has_remaining();
+        if is_small && !connection.context.has_overflowed {
+            Ok(())
+        } else {
+            self.limit_backlog(cx, connection, buffers)
+        }
+    }
+
+    #[inline(never)]
+    fn limit_backlog(
+        &mut self,
+        cx: &mut Context<'_>,
+        connection: &mut Connection,
+        buffers: &mut impl Buffers,
+    ) -> Result<(), Lost> {
+        let sent = connection.bytes_sent();
+        let context = &mut connection.context;
+        let backlog =
+            self.backlog.get_or_insert_with(|| Box::new(Backlog::new(&context.settings().spool, buffers, sent)));
+        let result = match std::mem::take(&mut context.has_overflowed) {
+            true => Err(Lost::OutputOverflow),
+            false => backlog.limit(cx, buffers, &mut self.peak_output, sent),
+        };
+        self.backlog.take_if(|backlog| backlog.is_unused());
+        if let Err(reason) = &result {
+            warn!(%reason, "closing the connection of a slow client; its unacknowledged messages are requeued");
+            self.write_state = WriteState::Failed;
+            self.discard_output(buffers);
+        }
+        connection.spooled = self.spooled_bytes();
+        result
+    }
+
+    #[cold]
+    fn discard_output(&mut self, buffers: &mut impl Buffers) {
+        let output = buffers.output();
+        output.advance(output.remaining());
+        buffers.shrink_output();
+        self.peak_output = 0;
+        self.backlog = None;
+    }
+
     /// Writes once, and returns the number of bytes. If `output` is empty, it flushes instead and returns 0.
     #[inline]
     fn poll_write(&mut self, cx: &mut Context<'_>, output: &mut impl Buf) -> Poll<Result<usize, Lost>> {
-        let result = match self.write_state {
-            WriteState::Failed => return Poll::Ready(Ok(0)),
+        let backlog = self.backlog.as_mut().filter(|backlog| backlog.spooled_bytes() > 0);
+        let result = match (self.write_state, backlog) {
+            (WriteState::Failed, _) => return Poll::Ready(Ok(0)),
+            (_, Some(backlog)) => ready!(backlog.poll_write(cx, Pin::new(&mut *self.socket.writer))),
             _ if output.has_remaining() => {
                 let written = match output.chunk() {
                     // `send` takes a shorter path through the kernel than `writev`.
@@ -170,8 +321,8 @@ impl Driver {
                     written => written.inspect(|bytes| output.advance(*bytes)),
                 }
             }
-            WriteState::Unflushed => ready!(Pin::new(&mut self.socket.writer).poll_flush(cx)).map(|()| 0),
-            WriteState::Flushed => return Poll::Ready(Ok(0)),
+            (WriteState::Unflushed, None) => ready!(Pin::new(&mut self.socket.writer).poll_flush(cx)).map(|()| 0),
+            (WriteState::Flushed, None) => return Poll::Ready(Ok(0)),
         };
         self.write_state = match result {
             Ok(0) => WriteState::Flushed,

@@ -11,11 +11,15 @@ use tokio::task::coop;
 use super::heartbeat::{Checks, Heartbeats};
 use super::{Buffers, Driver, Input, Lost, Priority, StateMachine, WriteState};
 use crate::connection::{Connection, Event};
+use crate::intake::Stalled;
 use crate::listener::ConnectionFuture;
 use crate::wake::DeadlineTimer;
 
 /// The maximum number of batches of queue events in one turn.
 const MAX_BATCHES_PER_TURN: usize = 64;
+
+/// Output of this size is accounted for after its turn, and not only when the task yields.
+const LARGE_OUTPUT: usize = 4 << 20;
 
 #[derive(Clone, Copy)]
 enum Source {
@@ -34,6 +38,8 @@ enum Ready<W> {
     Input(Input<W>),
     Written(usize),
     Heartbeats(Checks),
+    /// The memory for input has to be settled again.
+    Intake,
 }
 
 /// Serves a connection: awaits its handshake, runs the resulting machine until it ends, and finishes it. `opening`
@@ -47,6 +53,8 @@ pub fn serve<M: StateMachine>(
         let Some(mut turns) = opening.await.map(|(driver, machine)| Turns::new(driver, machine)) else { return };
         let Err(end) = turns.run().await;
         turns.end_turn();
+        turns.prepare_finish();
+        let _input = turns.connection().0.intake.close();
         Box::pin(turns.machine.finish(turns.driver, end)).await;
     })
 }
@@ -62,7 +70,8 @@ struct Turns<M> {
 }
 
 impl<M: StateMachine> Turns<M> {
-    fn new(driver: Driver, mut machine: Box<M>) -> Self {
+    fn new(mut driver: Driver, mut machine: Box<M>) -> Self {
+        driver.login = None;
         let tick = machine.sources().0.tick_period();
         Self {
             driver,
@@ -80,13 +89,17 @@ impl<M: StateMachine> Turns<M> {
             connection.set_pending(pending);
             self.machine.advance()?;
             self.end_turn();
+            self.settle_input();
             match self.next_ready().await {
                 Ready::Input(input) => self.on_input(input)?,
                 Ready::Written(bytes) => {
-                    self.connection().0.on_written(bytes);
+                    let connection = self.machine.sources().0;
+                    connection.spooled = self.driver.spooled_bytes();
+                    connection.on_written(bytes);
                     self.machine.on_input(Input::Written)?;
                 }
                 Ready::Heartbeats(checks) => self.check_heartbeats(checks)?,
+                Ready::Intake => {}
             }
         }
     }
@@ -95,16 +108,40 @@ impl<M: StateMachine> Turns<M> {
     #[inline]
     fn connection(&mut self) -> (&mut Connection, usize) {
         let (connection, buffers, _) = self.machine.sources();
-        (connection, buffers.output().remaining())
+        let pending = connection.spooled + buffers.output().remaining();
+        (connection, pending)
     }
 
     fn end_turn(&mut self) {
         let (connection, buffers, _) = self.machine.sources();
-        let output = buffers.output();
         if self.driver.write_state == WriteState::Failed {
-            output.advance(output.remaining());
+            self.driver.discard_output(buffers);
+            connection.spooled = 0;
         }
-        connection.end_turn(output.remaining());
+        let buffered = buffers.output().remaining();
+        self.driver.peak_output = self.driver.peak_output.max(buffered);
+        connection.end_turn(connection.spooled + buffered);
+    }
+
+    /// A closing connection may wait for its client, so late deliveries must not count against the pool that log reads wait for.
+    fn prepare_finish(&mut self) {
+        let (connection, buffers, _) = self.machine.sources();
+        if let Some(events) = &connection.context.queue_events {
+            events.move_charge(connection.context.settings().spool.pool());
+        }
+        // The connection ends in any case.
+        let _ = self.driver.limit_output(&mut Context::from_waker(Waker::noop()), connection, buffers);
+    }
+
+    #[inline]
+    fn settle_input(&mut self) {
+        let deferred = self.machine.deferred_bytes();
+        let (connection, buffers, _) = self.machine.sources();
+        let buffer = buffers.unread();
+        let mut load = connection.context.load();
+        load.incomplete += buffer.len();
+        load.deferred += deferred;
+        connection.intake.settle(&connection.context.clients.input, load, buffer);
     }
 
     async fn next_ready(&mut self) -> Ready<M::Work> {
@@ -112,7 +149,10 @@ impl<M: StateMachine> Turns<M> {
         let (may_read, deadline) = (machine.may_read(), machine.deadline());
         let (connection, buffers, work) = machine.sources();
         let mut work = pin!(work);
-        poll_fn(move |cx| {
+        let mut poll_sources = move |cx: &mut Context<'_>,
+                                     driver: &mut Driver,
+                                     connection: &mut Connection,
+                                     buffers: &mut M::Buffers| {
             // Work that is always ready must not keep other tasks from running.
             drop(ready!(coop::poll_proceed(cx)));
             let mut poll = |source| match source {
@@ -125,10 +165,16 @@ impl<M: StateMachine> Turns<M> {
                 },
                 Source::Read if !may_read => Poll::Pending,
                 Source::Read => {
-                    driver.poll_read(cx, buffers).map(|it| Ready::Input(it.map_or_else(Input::Lost, Input::Read)))
+                    let read =
+                        driver.poll_admitted(cx, buffers, &mut connection.intake, &connection.context.clients.input);
+                    read.map(|it| Ready::Input(it.map_or_else(Input::Lost, Input::Read)))
                 }
                 Source::Timers if timer.poll(cx, deadline).is_ready() => Poll::Ready(Ready::Input(Input::Deadline)),
-                Source::Timers => heartbeats.poll(cx).map(Ready::Heartbeats),
+                Source::Timers => match connection.poll_intake(cx, may_read) {
+                    Poll::Ready(Ok(())) => Poll::Ready(Ready::Intake),
+                    Poll::Ready(Err(Stalled)) => Poll::Ready(Ready::Input(Input::Lost(Lost::StalledPublish))),
+                    Poll::Pending => heartbeats.poll(cx).map(Ready::Heartbeats),
+                },
             };
             if M::PRIORITY == Priority::Output
                 && let ready @ Poll::Ready(_) = poll(Source::Write)
@@ -145,8 +191,19 @@ impl<M: StateMachine> Turns<M> {
                 }
             }
             Poll::Pending
+        };
+        poll_fn(move |cx| {
+            if driver.peak_output >= LARGE_OUTPUT {
+                driver.limit_output(cx, connection, buffers)?;
+            }
+            let ready = poll_sources(cx, driver, connection, buffers);
+            if ready.is_pending() {
+                driver.limit_output(cx, connection, buffers)?;
+            }
+            ready.map(Ok)
         })
         .await
+        .unwrap_or_else(|lost| Ready::Input(Input::Lost(lost)))
     }
 
     fn on_input(&mut self, input: Input<M::Work>) -> Result<(), M::End> {
@@ -155,7 +212,8 @@ impl<M: StateMachine> Turns<M> {
             Input::Read(bytes) => self.on_read(bytes),
             Input::Work(ref work) if self.machine.reads_before(work) => {
                 // The next turn's read reports an error or the end of the input.
-                let read = self.driver.poll_read(&mut Context::from_waker(Waker::noop()), self.machine.sources().1);
+                let cx = &mut Context::from_waker(Waker::noop());
+                let read = self.driver.poll_read(cx, self.machine.sources().1, usize::MAX);
                 if let Poll::Ready(Ok(bytes)) = read {
                     self.on_read(bytes);
                 }
@@ -180,6 +238,11 @@ impl<M: StateMachine> Turns<M> {
             }
             Event::Probe if self.driver.socket.reader.is_disconnected() => {
                 self.machine.on_input(Input::Lost(Lost::WhileBlocked))
+            }
+            Event::Idle => {
+                let (connection, buffers, _) = self.machine.sources();
+                connection.intake.compact(buffers.unread());
+                self.machine.on_input(Input::Event(event))
             }
             Event::Tick => {
                 self.machine.on_input(Input::Event(event))?;
@@ -212,7 +275,8 @@ impl<M: StateMachine> Turns<M> {
         if checks.send && self.heartbeats.is_due(sent) && pending == 0 {
             self.machine.on_input(Input::Heartbeat)?;
         }
-        if checks.receive && self.heartbeats.has_expired(self.machine.may_read()) {
+        let is_reading = self.machine.may_read() && !self.connection().0.waits_for_memory();
+        if checks.receive && self.heartbeats.has_expired(is_reading) {
             self.machine.on_input(Input::Lost(Lost::MissedHeartbeats))?;
         }
         Ok(())

@@ -193,12 +193,31 @@ impl Streams {
     /// Waits until [`Self::has_room`] is true. Cancel safe.
     pub async fn ready(&self) {
         while !self.has_room() {
-            self.0.port.room().await;
+            self.0.port.until(Port::has_room).await;
             if self.0.clients.broker.blocked().wait_for(Option::is_none).await.is_err() {
                 // The node is stopping.
                 return;
             }
         }
+    }
+
+    /// The size of the appends that wait for their streams, in bytes.
+    pub(crate) fn unconfirmed_bytes(&self) -> usize {
+        self.0.port.unconfirmed_bytes()
+    }
+
+    /// Accounts for the appends of a connection that is closing.
+    pub(crate) fn charge_until_confirmed(&self) {
+        let bytes = self.unconfirmed_bytes();
+        if bytes == 0 {
+            return;
+        }
+        let reservation = self.0.clients.input.publishes.charge(bytes);
+        let streams = self.clone();
+        tokio::spawn(warren_tasks::inherited(async move {
+            streams.0.port.until(|port| port.unconfirmed_bytes() == 0).await;
+            drop(reservation);
+        }));
     }
 
     /// How long a quota will hold the next publish back. The connection enforces that; see

@@ -17,6 +17,8 @@ use parking_lot::Mutex;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
+use warren_broker::delivery::events;
+use warren_memory::Purpose;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::types::{Confirm, Offset, QueueId, Session};
@@ -85,7 +87,7 @@ pub(super) struct Request {
 impl Port {
     pub(super) fn open(clients: Arc<Clients>) -> Self {
         let session = Session::new(clients.broker.process(), clients.next_connection_id(), CHANNEL, 0);
-        let (sender, mut events) = mpsc::unbounded_channel();
+        let (sender, mut events) = events::channel(Some(clients.settings.memory.pool(Purpose::Deliveries)));
         clients.broker.register(session.connection, sender);
         let answers = Arc::<Answers>::default();
         let shared = Arc::clone(&answers);
@@ -108,11 +110,15 @@ impl Port {
             && state.unconfirmed_messages < settings.publish_budget_messages as u64
     }
 
-    /// Waits until the publish budget has room.
-    pub(super) async fn room(&self) {
+    pub(super) fn unconfirmed_bytes(&self) -> usize {
+        self.answers.state.lock().unconfirmed_bytes
+    }
+
+    /// Waits for a condition that confirms bring about.
+    pub(super) async fn until(&self, condition: fn(&Self) -> bool) {
         loop {
             let notified = self.answers.has_room.notified();
-            if self.has_room() {
+            if condition(self) {
                 return;
             }
             notified.await;

@@ -69,7 +69,7 @@ impl Unpacker {
                     part.push((Offset(self.first.0 + u64::from(delta)), message));
                 }
                 if bytes >= PART_BYTES && !part.is_empty() {
-                    return Ok(true);
+                    return Ok(u64::from(delta) + 1 < self.batch.span());
                 }
             }
             Ok(false)

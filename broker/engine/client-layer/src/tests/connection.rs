@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use warren_broker::storage::spool::Spool;
 use warren_fake_broker::TIMEOUT;
+use warren_memory::Pool;
 
 use super::{Node, ONE, TWO, log_in, message, next_event};
 use crate::connection::{AlarmNotice, Connection, Event};
@@ -31,8 +33,9 @@ struct Echo {
     wire: Wire,
 }
 
-struct Wire {
-    input: BytesMut,
+#[derive(Default)]
+pub(super) struct Wire {
+    pub(super) input: BytesMut,
     output: BytesMut,
 }
 
@@ -52,6 +55,14 @@ impl Handler for EchoServer {
 impl Buffers for Wire {
     fn input(&mut self) -> &mut BytesMut {
         &mut self.input
+    }
+
+    fn unread(&mut self) -> &mut BytesMut {
+        &mut self.input
+    }
+
+    fn shrink_output(&mut self) {
+        self.output = BytesMut::new();
     }
 
     fn output(&mut self) -> &mut impl Buf {
@@ -224,10 +235,67 @@ async fn timers_that_a_turn_starts_fire_in_order() {
 async fn busy_queues_do_not_hide_an_alarm() {
     let node = Node::new(Settings::default());
     let (mut connection, (sender, receiver)) =
-        (node.connect(&ONE).await.unwrap(), tokio::sync::mpsc::unbounded_channel());
+        (node.connect(&ONE).await.unwrap(), warren_broker::delivery::events::channel(None));
     connection.context.queue_events = Some(receiver);
-    (0..10).for_each(|_| sender.send(Vec::new()).unwrap());
+    (0..10).for_each(|_| sender.send(Vec::new()));
     assert!(matches!(next_event(&mut connection).await, Event::Queues(_)));
     node.broker.alarm(Some("low on disk"));
     assert!(matches!(next_event(&mut connection).await, Event::Alarm));
+}
+
+/// A node with a pool of `limit` bytes for output, and its spool.
+fn node_with_spool(limit: usize, min_free: u64) -> (Node, Spool) {
+    let spool = Spool::new(Pool::new(limit), &std::env::temp_dir(), min_free);
+    (Node::new(Settings { spool: spool.clone(), ..Settings::default() }), spool)
+}
+
+fn pattern() -> Vec<u8> {
+    (0..300_000).map(|index| (index % 251) as u8).collect()
+}
+
+/// A client that has not read its output yet, which is the [`pattern`].
+async fn stalled(node: &Node) -> DuplexStream {
+    let (client, server) = tokio::io::duplex(3_000);
+    let connection = node.connect(&ONE).await.unwrap();
+    let wire = Wire { input: BytesMut::new(), output: pattern()[..].into() };
+    tokio::spawn(driver::serve(async { Some((Driver::new(server), Box::new(Echo { connection, wire }))) }));
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    client
+}
+
+async fn read_pattern(client: &mut DuplexStream) -> bool {
+    let mut received = vec![0; pattern().len()];
+    timeout(TIMEOUT, client.read_exact(&mut received)).await.unwrap().is_ok() && received == pattern()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_output_leaves_the_memory_and_arrives_in_order() {
+    let (node, spool) = node_with_spool(100_000, 0);
+    let mut clients = [stalled(&node).await, stalled(&node).await];
+    assert_eq!(spool.bytes_on_disk(), 297_000, "the first client has filled the pool");
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(spool.pool().used(), 0);
+    let reports = node.clients.registry().reports(&|_| true).await;
+    assert_eq!(reports.iter().map(|report| [report.sent, report.pending]).collect::<Vec<_>>(), [[3_000, 297_000]; 2]);
+
+    clients[0].write_u8(b'!').await.unwrap();
+    assert!(read_pattern(&mut clients[0]).await);
+    assert_eq!(clients[0].read_u8().await.unwrap(), b'!');
+    node.clients.registry().close(|_, _| Some("closed".to_owned()));
+    assert!(read_pattern(&mut clients[1]).await);
+    assert_eq!(clients[1].read_u8().await.unwrap(), b'c');
+    assert_eq!(spool.bytes_on_disk(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_disk_space_stalled_clients_are_closed_and_others_drain() {
+    let (node, spool) = node_with_spool(100_000, u64::MAX);
+    let mut first = stalled(&node).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let mut second = stalled(&node).await;
+    assert!(!read_pattern(&mut stalled(&node).await).await, "the overdraft is used up");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(spool.pool().used(), 0);
+    assert!(!read_pattern(&mut first).await && !read_pattern(&mut second).await);
+    assert!(read_pattern(&mut stalled(&node).await).await);
 }

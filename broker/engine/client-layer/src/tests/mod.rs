@@ -3,6 +3,7 @@
 mod channel;
 mod connection;
 mod formats;
+mod memory;
 mod mqtt;
 mod request;
 mod streams;

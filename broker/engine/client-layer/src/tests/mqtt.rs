@@ -2,6 +2,7 @@
 
 use warren_broker::delivery::mqtt::{Subscriber, Subscription};
 use warren_broker::ports::Broker;
+use warren_broker::storage::spool::Spool;
 use warren_catalog::{Arguments, Bind, TopicPermissions};
 use warren_convert::mqtt::{MqttPublish, Publication};
 
@@ -20,7 +21,8 @@ fn subscription(filter: &str) -> Bind {
 
 impl Node {
     fn subscriber(&self, filter: &str) -> Subscriber {
-        let mut subscriber = Subscriber::new(self.broker.routing().subscribers(), "/", TOPIC.as_str(), 1_000);
+        let mut subscriber =
+            Subscriber::new(self.broker.routing().subscribers(), "/", TOPIC.as_str(), 1_000, Spool::default());
         subscriber.subscribe(filter);
         subscriber
     }

@@ -50,6 +50,13 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.keys()
     }
 
+    /// A consumer that has room: the next one without a selector, or else one with a selector.
+    #[must_use]
+    pub fn next_consumer(&self) -> Option<K> {
+        let selective = || self.selections().find_map(|id| self.consumers.front_in(Some(id)));
+        self.consumers.key(self.consumers.front().or_else(selective)?)
+    }
+
     /// The single active consumer, or the one that has the queue exclusively.
     #[must_use]
     pub fn sole_consumer(&self) -> Option<K> {

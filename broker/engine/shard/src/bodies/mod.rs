@@ -17,6 +17,7 @@ use warren_ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::types::Index;
 
+use crate::budget::Budget;
 use crate::seek::{ReadTarget, Seek};
 use crate::settings::Settings;
 use cache::{Cache, Slot};
@@ -30,12 +31,6 @@ const GROWTH: usize = 8;
 const LOG_SHARE: u64 = 4;
 /// The marks of a log are at most about this part of it apart.
 const MARK_SHARE: u64 = 1_024;
-
-/// The bytes of bodies that all queues of the shard keep in memory.
-#[derive(Debug, Default)]
-pub(crate) struct Budget {
-    pub(crate) used: usize,
-}
 
 /// The receivers of bodies. Each has an order of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,9 +100,9 @@ impl Bodies {
 
     #[inline]
     fn change(&mut self, budget: &mut Budget, change: impl FnOnce(&mut Cache)) {
-        budget.used -= self.cache.bytes();
+        budget.cached -= self.cache.bytes();
         change(&mut self.cache);
-        budget.used += self.cache.bytes();
+        budget.cached += self.cache.bytes();
     }
 
     /// Caches the messages of a committed entry if they are likely to leave soon. Call it before they are added to the
@@ -123,7 +118,8 @@ impl Bodies {
         // The older messages may wait for their groups, and the new ones may not have to.
         let may_overtake = queue.wanting && self.unclaimed.1 < settings.queue_cache / 4;
         let shard_limit = if queue.consumers == 0 { settings.shard_cache / 2 } else { settings.shard_cache };
-        if !(is_short || may_overtake) || self.cache.bytes() >= 2 * settings.queue_cache || budget.used >= shard_limit {
+        if !(is_short || may_overtake) || self.cache.bytes() >= 2 * settings.queue_cache || budget.cached >= shard_limit
+        {
             return;
         }
         if !is_short {
@@ -136,13 +132,14 @@ impl Bodies {
         }
     }
 
-    /// The bytes that this queue may cache. One read's worth is allowed even beyond the shard's limit, as otherwise a
-    /// shard whose cache is full would never deliver.
+    /// The bytes that this queue may cache. If the shard's cache is full, it gets a fair share of up to one read, which
+    /// evicts other queues.
     fn limit(&self, log_bytes: u64, budget: &Budget, settings: &Settings) -> usize {
         let scattered =
             if self.is_scattered { usize::try_from(log_bytes / LOG_SHARE).unwrap_or(usize::MAX) } else { 0 };
-        let free = settings.shard_cache.saturating_sub(budget.used - self.cache.bytes());
-        scattered.min(settings.shard_cache / 2).max(settings.queue_cache).min(free.max(settings.read_bytes))
+        let free = settings.shard_cache.saturating_sub(budget.cached - self.cache.bytes());
+        let fair = settings.read_bytes.min(settings.shard_cache / budget.caching.len().max(1));
+        scattered.min(settings.shard_cache / 2).max(settings.queue_cache).min(free.max(fair))
     }
 
     /// The part of the log to read next, if any, and its size in bytes. `predict` returns up to the given number of
@@ -160,7 +157,8 @@ impl Bodies {
         let is_unplanned = |offset: u64| !self.cache.contains(offset) && self.plan.binary_search(&offset).is_err();
         let is_urgent = self.missing().any(is_unplanned);
         // Waiting until half of the messages are taken pays for the prediction.
-        if is_urgent || (self.plan.is_empty() && self.taken >= self.cache.len().max(1)) {
+        let is_due = self.plan.is_empty() && self.taken >= self.cache.len().max(1);
+        if is_urgent || (is_due && budget.cached + self.mean <= settings.shard_cache) {
             self.make_plan(predict, is_urgent, log_bytes, budget, settings);
         }
         let (first, last) = (*self.plan.front()?, *self.plan.back()?);
@@ -256,8 +254,7 @@ impl Bodies {
     /// Caches the planned messages of an entry that ends at this offset. Without room, only missing ones are cached.
     fn read_entry(&mut self, entry: &Bytes, end: u64, live: &RangeSet, has_room: bool, budget: &mut Budget) {
         if !has_room {
-            let missing: Vec<u64> = self.missing().collect();
-            self.plan.retain(|offset| missing.contains(offset));
+            self.plan_only_missing();
         }
         let planned: Vec<u64> = self.plan.drain(..self.plan.partition_point(|offset| *offset < end)).collect();
         // If the plan ends in the middle of a run, the next one would read this entry again.
@@ -283,9 +280,30 @@ impl Bodies {
         self.plan.shrink_to_fit();
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cache.len() == 0
+    }
+
+    /// Whether this destination waits for a read.
+    pub(crate) fn is_awaited_by(&self, destination: Destination) -> bool {
+        self.destinations[destination as usize].0.is_some()
+    }
+
+    /// Drops the cached messages, and plans no more reads than those that are awaited.
+    pub(crate) fn evict(&mut self, budget: &mut Budget) {
+        self.change(budget, |cache| *cache = Cache::default());
+        self.plan_only_missing();
+        self.added = (0, 0);
+    }
+
+    fn plan_only_missing(&mut self) {
+        let missing: Vec<u64> = self.missing().collect();
+        self.plan.retain(|offset| missing.contains(offset));
+    }
+
     /// Drops everything.
     pub(crate) fn clear(&mut self, budget: &mut Budget) {
-        budget.used -= self.cache.bytes();
+        budget.cached -= self.cache.bytes();
         *self = Self::default();
     }
 }

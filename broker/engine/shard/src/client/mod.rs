@@ -13,6 +13,7 @@ mod offset_map;
 mod publishers;
 mod queries;
 mod requests;
+mod sending;
 mod shares;
 mod withdrawal;
 
@@ -25,6 +26,7 @@ use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, Consume
 use warren_replication::message::SettleReason;
 use warren_replication::types::{Moment, NodeId, Offset, QueueId, SessionKind};
 
+use crate::pacing::Pacing;
 use crate::settings::Settings;
 use crate::step::{Refusal, ToChannel};
 use ack_delay::AckDelay;
@@ -98,6 +100,11 @@ pub(crate) struct QueueClient {
     /// Messages for the leader, in order.
     out: Vec<ToLeader>,
     ack_delay: AckDelay,
+    pub(crate) pacing: Pacing,
+    /// Whether the first message in `out` is a publish that waits for room.
+    is_held_up: bool,
+    /// Whether `pacing` still counts publishes from before the last detach.
+    has_void_publishes: bool,
     /// A connected leader has our claim.
     attached: bool,
     /// When the leader last answered, or publishes were last repeated.
@@ -154,6 +161,8 @@ impl QueueClient {
     pub(crate) fn detach(&mut self) {
         (self.attached, self.just_detached) = (false, true);
         self.out.clear();
+        self.is_held_up = false;
+        self.has_void_publishes = true;
         self.void_reports();
         for consumer in self.consumers.values_mut() {
             consumer.unwritten_before += std::mem::take(&mut consumer.unwritten);
@@ -201,15 +210,10 @@ impl QueueClient {
         self.resend_timeout = settings.resend_after;
     }
 
-    /// Takes the messages for the leader. If that is on another node, some may wait.
-    pub(crate) fn take_out(&mut self, is_remote: bool, settings: &Settings) -> Vec<ToLeader> {
-        let waits = self.ack_delay.defers(&self.out, self.held.len(), settings.window) && is_remote;
-        if waits { Vec::new() } else { std::mem::take(&mut self.out) }
-    }
-
     /// Whether there is more to do in this turn.
     pub(crate) fn has_more(&self) -> bool {
-        !self.out.is_empty() || self.publishers.has_answers() || !self.wrote.is_empty()
+        let may_send = !self.out.is_empty() && !self.is_held_up;
+        may_send || self.publishers.has_answers() || !self.wrote.is_empty()
     }
 
     fn send_everything(&mut self, node: NodeId, settings: &Settings) {
@@ -376,7 +380,10 @@ impl QueueClient {
     /// Refuses publishes that have timed out (§4.5), and repeats the others if the leader does not answer.
     pub(crate) fn tick(&mut self, now: Moment, settings: &Settings) {
         self.ack_delay.tick();
-        self.publishers.tick(now, settings);
+        let has_timed_out = !self.pacing.explains_delay() && self.publishers.time_out(now, settings);
+        if has_timed_out && self.is_held_up {
+            self.drop_timed_out();
+        }
         if !self.is_waiting() {
             self.waiting_since = None;
             return;

@@ -19,6 +19,8 @@ use crate::step::{Refusal, ToChannel};
 struct Publish {
     sequence: u64,
     since: Moment,
+    /// See [`size`].
+    bytes: usize,
     message: Message,
 }
 
@@ -26,6 +28,12 @@ impl Publish {
     fn last_sequence(&self) -> u64 {
         last_sequence(self.sequence, &self.message)
     }
+}
+
+/// The bytes that a copy of a message takes, including its bookkeeping.
+#[inline]
+pub(super) fn size(message: &Message) -> usize {
+    message.weight() + size_of::<Message>()
 }
 
 fn last_sequence(first: u64, message: &Message) -> u64 {
@@ -89,8 +97,10 @@ impl PublishingSession {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Publishers {
     sessions: FxHashMap<Session, PublishingSession>,
-    /// The number of unanswered publishes of all sessions.
-    pending: usize,
+    /// The size of the unanswered publishes of all sessions.
+    pending_bytes: usize,
+    /// The size of the publishes that the leader has answered since [`Self::take_answered_bytes`].
+    answered_bytes: usize,
     /// Sessions with answers in this turn.
     answered: Vec<Session>,
     /// Sessions that ended recently.
@@ -122,12 +132,26 @@ impl Publishers {
 
     /// Whether any publish is unanswered.
     pub(super) fn is_waiting(&self) -> bool {
-        self.pending > 0
+        self.pending_bytes > 0
+    }
+
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    pub(super) fn take_answered_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.answered_bytes)
+    }
+
+    /// Whether the session has an unanswered publish with this sequence number or a lower one.
+    pub(super) fn is_any_pending_through(&self, session: Session, sequence: u64) -> bool {
+        let oldest = self.sessions.get(&session).and_then(|publisher| publisher.pending.front());
+        oldest.is_some_and(|publish| publish.sequence <= sequence)
     }
 
     pub(super) fn unanswered(&self) -> impl Iterator<Item = Unanswered<'_>> {
         self.sessions.iter().flat_map(|(session, publisher)| {
-            publisher.pending.iter().map(|Publish { sequence, since, message }| Unanswered {
+            publisher.pending.iter().map(|Publish { sequence, since, message, .. }| Unanswered {
                 session: *session,
                 is_closed: publisher.closed,
                 sequence: *sequence,
@@ -142,11 +166,10 @@ impl Publishers {
         let last = messages.last().map(|(sequence, message)| last_sequence(*sequence, message))?;
         let publisher = self.sessions.entry(session).or_default();
         let prev = std::mem::replace(&mut publisher.last, last);
-        self.pending += messages.len();
-        publisher.pending.extend(messages.iter().map(|(sequence, message)| Publish {
-            sequence: *sequence,
-            since: now,
-            message: message.clone(),
+        publisher.pending.extend(messages.iter().map(|(sequence, message)| {
+            let bytes = size(message);
+            self.pending_bytes += bytes;
+            Publish { sequence: *sequence, since: now, bytes, message: message.clone() }
         }));
         let floor = publisher.pending.front().map_or(0, |p| p.sequence);
         Some(ToLeader::Publish { session, floor, prev, messages })
@@ -225,12 +248,15 @@ impl Publishers {
             _ => pending.partition_point(|p| p.sequence < first),
         };
         let mut end = start;
+        let mut bytes = 0;
         while let Some(publish) = pending.get(end).filter(|p| p.sequence <= last) {
             add(answers, publish);
+            bytes += publish.bytes;
             end += 1;
         }
         pending.drain(start..end);
-        self.pending -= end - start;
+        self.pending_bytes -= bytes;
+        self.answered_bytes += bytes;
         if self.answered.last() != Some(&session) {
             self.answered.push(session);
         }
@@ -249,8 +275,9 @@ impl Publishers {
         sessions
     }
 
-    /// Nacks the publishes that have timed out (§4.5).
-    pub(super) fn tick(&mut self, now: Moment, settings: &Settings) {
+    /// Nacks the publishes that have timed out (§4.5), and returns whether there were any.
+    pub(super) fn time_out(&mut self, now: Moment, settings: &Settings) -> bool {
+        let before = self.pending_bytes;
         for (session, publisher) in &mut self.sessions {
             let mut late = false;
             while let Some(publish) = publisher.pending.front() {
@@ -258,14 +285,15 @@ impl Publishers {
                     break;
                 }
                 add(&mut publisher.answers.unavailable, publish);
+                self.pending_bytes -= publish.bytes;
                 publisher.pending.pop_front();
-                self.pending -= 1;
                 late = true;
             }
             if late {
                 self.answered.push(*session);
             }
         }
+        self.pending_bytes < before
     }
 
     /// Passes on the collected answers as ranges, and ends closed sessions without pending publishes.

@@ -18,7 +18,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::step::Committed;
 use warren_replication::types::{Boot, Clock, NodeId, Process};
 
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::formats;
 use crate::sleeper::Sleeper;
@@ -56,6 +56,14 @@ impl LeaderSide {
             Self::Queue(leader) => leader.wakeup(clock),
             Self::Stream(stream) => stream.wakeup(clock),
         })
+    }
+
+    /// Whether it keeps bodies that can be evicted.
+    pub(crate) fn has_cache(&self) -> bool {
+        match self {
+            Self::Queue(leader) => leader.has_cache(),
+            Self::Stream(stream) => stream.has_cache(),
+        }
     }
 
     /// Whether another node may lead already (§6.5), so that nothing that needs a lease may be sent.

@@ -13,7 +13,7 @@ use crate::leader::queue::Leader;
 use crate::leader::stream::Stream;
 use crate::leader::{Common, LeaderSide};
 use crate::sleeper::Sleeper;
-use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, ReadRequest, Totals};
+use crate::step::{AlarmKind, CatalogRequest, CatchUp, IncidentKind, Outlet, ReadRequest, Totals};
 
 /// A list of actions with a larger capacity is not reused.
 const MAX_REUSED_ACTIONS: usize = 256;
@@ -57,11 +57,13 @@ impl LocalQueue {
                     turn.effects.reads.extend(turn.reads.start_background(read));
                 } else {
                     let mut mirrors = copy.replica.mirrors(turn.cluster.now).into_iter();
-                    let mirror =
-                        mirrors.find(|mirror| mirror.node == reader && !mirror.in_sync && mirror.lag.is_none());
+                    let behind = mirrors.find(|mirror| mirror.node == reader && !mirror.in_sync);
+                    // An in-sync mirror lacks only paced publishes, and would time out behind those that catch up.
+                    let outlet = behind.is_some().then_some(Outlet::Mirrors(reader));
+                    let mirror = behind.filter(|mirror| mirror.lag.is_none());
                     let close = turn.cluster.settings.replica.mirror_timeout / 2;
                     let mirror = mirror.map(|mirror| CatchUp { node: reader, is_close: mirror.behind < close });
-                    turn.effects.reads.push(ReadRequest { mirror, ..read });
+                    turn.effects.reads.push(ReadRequest { mirror, outlet, ..read });
                 }
             }
             Action::ProposeIsr { from, isr, trailing } => {

@@ -21,7 +21,8 @@ impl LocalQueue {
             if let Some(client) = &mut self.client {
                 client.flush(self.queue, &mut turn.effects.replies);
                 // The next message of a group waits for the acknowledgement, which must not be delayed.
-                for message in client.take_out(is_remote && self.rules.groups.is_none(), &turn.cluster.settings) {
+                let may_delay = is_remote && self.rules.groups.is_none();
+                for message in client.take_out(self.queue, may_delay, &mut turn.budget.lanes, turn.cluster) {
                     self.send_to_leader(message, turn);
                 }
             }
@@ -40,9 +41,10 @@ impl LocalQueue {
         if let Some(client) = &mut self.client {
             client.trim(&turn.cluster.settings);
         }
-        if self.client.as_ref().is_some_and(|client| client.is_idle()) {
-            self.client = None;
+        if let Some(mut client) = self.client.take_if(|client| client.is_idle()) {
+            client.pacing.release(&mut turn.budget.lanes);
         }
+        self.account(turn);
     }
 
     fn finish_leading(&mut self, turn: &mut Turn<'_>) {

@@ -1,7 +1,7 @@
 //! One queue on one node: the replica, if the node has one; the leader side, if it leads the queue; and the client side
 //! for the node's clients. The submodules run the replica's `actions`, route `reads` of the store, follow the catalog's
 //! `assignment`, and handle `idle` queues, the `retention` of moved replicas, `damage`, `counters` and the `archive`.
-//! `finish` ends a turn.
+//! `finish` ends a turn, and `memory` accounts for what remains.
 
 mod actions;
 mod archive;
@@ -10,6 +10,7 @@ mod counters;
 mod damage;
 mod finish;
 mod idle;
+mod memory;
 mod reads;
 mod retention;
 
@@ -25,7 +26,7 @@ use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
 use warren_replication::types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
 
-use crate::bodies::Budget;
+use crate::budget::{Budget, Held};
 use crate::cleaner::Cleaner;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster::Cluster;
@@ -40,6 +41,7 @@ use crate::status::Summary;
 use crate::step::{Deferral, Effects, Local, ToChannel};
 use crate::wakeup::Wakeup;
 pub(crate) use idle::Notify;
+use memory::droppable_size;
 pub(crate) use reads::{Reader, Reads};
 
 /// The node's copy of the queue.
@@ -94,6 +96,10 @@ pub(crate) struct LocalQueue {
     /// Messages about an epoch that the applied catalog does not show yet.
     early: VecDeque<(Process, QueueMessage)>,
     early_bytes: usize,
+    /// Its part of the shard's budget.
+    held: Held,
+    /// It is on the list of queues whose caches can be evicted.
+    is_caching: bool,
     /// Whether its last turn left it with progress to report to the archiver.
     pub(crate) has_archive_progress: bool,
     /// Its leader side may have work at the end of this turn.
@@ -203,8 +209,9 @@ impl LocalQueue {
 
     /// See [`QueueClient::undo_delivery`] and [`QueueClient::withdraw_reply`].
     pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
-        let is_remote = self.attached.is_some_and(|(_, leader)| leader != me);
         let Some(client) = self.client.as_deref_mut() else { return false };
+        // Behind a waiting publish, a request reaches a local leader as late as a remote one.
+        let is_remote = self.attached.is_some_and(|(_, leader)| leader != me) || client.is_held_up();
         if is_remote && let Some(delivery) = client.undo_delivery(reply) {
             self.parked.push_back(delivery);
             return true;
@@ -335,6 +342,7 @@ impl LocalQueue {
     pub(crate) fn peer(&mut self, from: Process, message: QueueMessage, turn: &mut Turn<'_>) {
         let known = self.assignment.as_ref().map(|assignment| assignment.epoch);
         match message {
+            _ if self.must_shed(&message, turn) => {}
             QueueMessage::Mirror(message) => {
                 if self.copy.is_some() && self.retained_until.is_none() {
                     self.step(Event::Mirror { from, message }, turn);
@@ -480,7 +488,10 @@ impl LocalQueue {
         if self.copy.is_some() {
             self.drop_copy(turn);
         }
-        if let Some(client) = self.client.take() {
+        turn.budget.update(&mut self.held, Held::default());
+        turn.budget.caching.remove(&self.queue);
+        if let Some(mut client) = self.client.take() {
+            client.pacing.release(&mut turn.budget.lanes);
             client.into_inner().deleted(self.queue, &mut turn.effects.replies);
         }
     }
@@ -501,30 +512,4 @@ pub(crate) fn needs_lease(message: &ToEntry) -> bool {
             | ToEntry::Purged { .. }
             | ToEntry::Counted { .. }
     )
-}
-
-/// The bytes that an early message counts towards the limit. Other requests are sent only once, so they must always fit.
-/// The unanswered requests of the sender's clients bound them.
-fn droppable_size(message: &QueueMessage) -> usize {
-    match message {
-        QueueMessage::Mirror(_) | QueueMessage::ToLeader(_, ToLeader::Publish { .. }) => size(message),
-        _ => 0,
-    }
-}
-
-/// The approximate memory that a message retains, in bytes.
-fn size(message: &QueueMessage) -> usize {
-    use warren_replication::message::MirrorMessage;
-    const OVERHEAD: usize = 64;
-    OVERHEAD
-        + match message {
-            QueueMessage::Mirror(MirrorMessage::Append { entries, .. } | MirrorMessage::Fetched { entries }) => {
-                entries.iter().map(bytes::Bytes::len).sum()
-            }
-            QueueMessage::Mirror(MirrorMessage::Install { checkpoint, .. }) => checkpoint.len(),
-            QueueMessage::ToLeader(_, ToLeader::Publish { messages, .. }) => {
-                messages.iter().map(|(_, message)| OVERHEAD + message.weight()).sum()
-            }
-            _ => 0,
-        }
 }

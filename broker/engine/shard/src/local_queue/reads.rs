@@ -103,7 +103,7 @@ impl Reads {
             !matches!(reader, Reader::Replica(_) | Reader::Cleaner) && replica.offloaded().contains(&first);
         let run = replica.archive().filter(|_| is_from_bucket).and_then(|archive| archive.run_of(first));
         self.waiting.insert(self.next, PendingRead { queue, life, reader, first, settled, is_from_bucket });
-        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None, run }
+        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None, run, outlet: None }
     }
 }
 
@@ -201,10 +201,10 @@ impl LocalQueue {
     pub(super) fn read_ahead(&mut self, turn: &mut Turn<'_>) {
         if let (Some(LeaderSide::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
             let (queue, reads, pending) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
-            stream.read_log(&copy.replica, |first, max_bytes| {
+            stream.read_log(&copy.replica, |first, max_bytes, outlet| {
                 let read = reads.start((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
                 let request = read.request;
-                pending.push(read);
+                pending.push(ReadRequest { outlet, ..read });
                 request
             });
         }
@@ -214,10 +214,11 @@ impl LocalQueue {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {
                 continue;
             };
+            let outlet = matches!(reader, Reader::Bodies | Reader::Scan).then(|| leader.outlet(turn.cluster));
             let Some(seek) = leader.seek(reader) else { continue };
             let first = seek.first_entry(wanted, &copy.replica);
             let is_statistics = matches!(reader, Reader::Statistics);
-            let read = turn.reads.start(of, reader, first, max_bytes);
+            let read = ReadRequest { outlet, ..turn.reads.start(of, reader, first, max_bytes) };
             seek.asked(read.request, wanted);
             // After a failover of many queues, their statistics must not delay their deliveries.
             turn.effects.reads.extend(if is_statistics { turn.reads.start_background(read) } else { Some(read) });

@@ -5,6 +5,7 @@
 mod attached;
 mod codec;
 mod leading;
+mod memory;
 mod rules;
 mod streams;
 

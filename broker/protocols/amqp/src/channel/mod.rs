@@ -57,7 +57,7 @@ impl Channel {
         Ok(Self {
             inner,
             incoming: Incoming::default(),
-            retained: Retained::default(),
+            retained: Retained::incomplete(),
             replies,
             method: MethodId::default(),
             deferred: VecDeque::new(),

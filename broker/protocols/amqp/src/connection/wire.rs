@@ -19,6 +19,14 @@ impl Buffers for Wire {
         self.frames.buffer()
     }
 
+    fn unread(&mut self) -> &mut BytesMut {
+        self.frames.unread()
+    }
+
+    fn shrink_output(&mut self) {
+        self.out.shrink();
+    }
+
     fn output(&mut self) -> &mut impl Buf {
         &mut self.out.frames
     }

@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) frames: FrameWriter,
     /// A buffer for the first sections of a delivery.
     pub(crate) head: BytesMut,
+    /// Whether a delivery of this turn waits for its session's window.
+    pub(crate) has_new_backlog: bool,
     /// The session and the handle of the link that has each channel.
     pub(crate) links: FxHashMap<u16, (u16, u32)>,
     /// The number of links on which the client publishes.
@@ -58,6 +60,15 @@ pub(crate) struct Wire {
 impl Buffers for Wire {
     fn input(&mut self) -> &mut BytesMut {
         self.frames.buffer()
+    }
+
+    fn unread(&mut self) -> &mut BytesMut {
+        self.frames.unread()
+    }
+
+    fn shrink_output(&mut self) {
+        self.out.frames.shrink();
+        self.out.head = BytesMut::new();
     }
 
     fn output(&mut self) -> &mut impl Buf {
@@ -144,6 +155,11 @@ impl StateMachine for Client {
             self.on_frames()?;
         }
         self.send_confirms()?;
+        if std::mem::take(&mut self.wire.out.has_new_backlog) {
+            let spool = self.connection.context.claim_spool();
+            self.sessions.values_mut().for_each(|session| session.spool_backlog(spool));
+            self.wire.out.head = BytesMut::new();
+        }
         Ok(self.renew_token()?)
     }
 
@@ -159,7 +175,7 @@ impl Client {
             Event::Proposal(result) => self.with_link(result.channel, LinkInput::Proposal(result))?,
             Event::DirectReply(reply) => self.with_link(reply.channel, LinkInput::DirectReply(reply))?,
             // An alarm withdraws credit instead of blocking the connection, so there is nothing to probe.
-            Event::Alarm | Event::Probe => self.update_alarm()?,
+            Event::Alarm | Event::Probe => self.on_frames()?,
             Event::TokenRenewed(Ok(())) => {
                 self.with_each_link(|| LinkInput::CheckTimeouts)?;
                 self.on_frames()?;

@@ -174,6 +174,7 @@ impl Consumer {
         }
         self.count(transport);
         transport.deliver(&mut shared.frames, self.handle, (!self.is_settled).then_some(tag), &shared.head, rest);
+        shared.has_new_backlog |= transport.backlog_bytes() > 0;
     }
 
     /// The counts of a delivery after the client has released it. `None` for JMS clients, which release the messages that

@@ -47,7 +47,7 @@ impl Inbound {
             credit: 0,
             allowed: 0,
             partial: None,
-            retained: Retained::default(),
+            retained: Retained::incomplete(),
         }
     }
 

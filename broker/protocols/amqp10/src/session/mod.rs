@@ -8,6 +8,7 @@ use rustc_hash::FxHashMap;
 use tracing::info;
 use warren_amqp10::transport::{Begin, End, Error, Flow};
 use warren_amqp10::{Body, condition};
+use warren_broker::storage::spool::Spool;
 use warren_client_layer::channel::{Channel, ClosingChannel};
 use warren_client_layer::context::Context;
 use warren_client_layer::report::SessionReport;
@@ -67,6 +68,10 @@ impl Session {
                 Slot::AwaitingDetach => {}
             }
         }
+    }
+
+    pub(crate) fn spool_backlog(&mut self, spool: &Spool) {
+        self.transport.spool_backlog(spool);
     }
 
     /// Sends the dispositions that were collected.

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use warren_amqp10::messaging::DeliveryState;
 use warren_amqp10::transport::{Begin, Disposition, Flow, Role};
 use warren_amqp10::{Fields, FrameWriter, Outgoing};
+use warren_broker::storage::spool::{Spool, Spooled};
 use warren_client_layer::report::SessionReport;
 
 /// The incoming window in frames. It is renewed when half is used, because link credit and the connection's publish
@@ -35,11 +36,35 @@ pub(crate) struct Unsettled {
     pub(crate) tag: u64,
 }
 
+/// A delivery that is being sent. It gets its ID with its first frame.
+#[derive(Debug)]
+struct Transfer {
+    handle: u32,
+    tag: Option<u64>,
+    started: Option<Outgoing>,
+}
+
+/// The unsent bytes of a delivery.
+#[derive(Debug)]
+enum Payload {
+    InMemory { head: Bytes, rest: Bytes },
+    Spooled(Spooled),
+}
+
+impl Payload {
+    fn len(&self) -> usize {
+        match self {
+            Self::InMemory { head, rest } => head.len() + rest.len(),
+            Self::Spooled(spooled) => spooled.remaining(),
+        }
+    }
+}
+
 /// Output that waits for the client's incoming window.
 #[derive(Debug)]
 enum Queued {
-    /// The rest of a delivery. It gets its ID with its first frame.
-    Transfer { handle: u32, tag: Option<u64>, started: Option<Outgoing>, head: Bytes, rest: Bytes },
+    /// The rest of a delivery.
+    Transfer(Transfer, Payload),
     /// A flow that must follow the transfers that it counts.
     Flow(LinkFlow),
 }
@@ -126,13 +151,43 @@ impl Transport {
         while let Some(queued) = self.backlog.pop_front() {
             match queued {
                 Queued::Flow(link) => self.flow(out, Some(link)),
-                Queued::Transfer { handle, tag, started, head, rest } => {
-                    self.backlog_bytes -= head.len() + rest.len();
-                    if let Some(remainder) = self.transfer(out, (handle, tag, started), &head, rest) {
-                        return self.backlog.push_front(remainder);
+                Queued::Transfer(mut transfer, mut payload) => {
+                    self.backlog_bytes -= payload.len();
+                    if !self.resume(out, &mut transfer, &mut payload) {
+                        self.backlog_bytes += payload.len();
+                        return self.backlog.push_front(Queued::Transfer(transfer, payload));
                     }
                 }
             }
+        }
+    }
+
+    /// Like [`Self::transfer`], for a delivery from the backlog.
+    fn resume(&mut self, out: &mut FrameWriter, transfer: &mut Transfer, payload: &mut Payload) -> bool {
+        match payload {
+            _ if self.remote_incoming_window == 0 => false,
+            Payload::InMemory { head, rest } => {
+                let mut unsent = &head[..];
+                let is_complete = self.transfer(out, transfer, &mut unsent, rest);
+                head.advance(head.len() - unsent.len());
+                is_complete
+            }
+            Payload::Spooled(spooled) => {
+                // One byte more than the window allows, so that a part of the payload is never taken for its end.
+                let allowed = out.max_payload().saturating_mul(self.remote_incoming_window as usize);
+                let mut part = spooled.peek(allowed.saturating_add(1));
+                spooled.advance(allowed);
+                self.transfer(out, transfer, &mut &[][..], &mut part)
+            }
+        }
+    }
+
+    /// Moves the payloads of the backlog to the spool, because the client may keep its window closed indefinitely.
+    pub(super) fn spool_backlog(&mut self, spool: &Spool) {
+        for queued in self.backlog.iter_mut().rev() {
+            let Queued::Transfer(_, payload) = queued else { continue };
+            let Payload::InMemory { head, rest } = payload else { break };
+            *payload = Payload::Spooled(spool.store(head.chain(rest)));
         }
     }
 
@@ -186,32 +241,35 @@ impl Transport {
 
     /// Sends a delivery whose payload is `head` followed by `rest`. It is sent settled if it has no `tag`.
     #[inline]
-    pub(crate) fn deliver(&mut self, out: &mut FrameWriter, handle: u32, tag: Option<u64>, head: &[u8], rest: Bytes) {
+    pub(crate) fn deliver(
+        &mut self,
+        out: &mut FrameWriter,
+        handle: u32,
+        tag: Option<u64>,
+        mut head: &[u8],
+        mut rest: Bytes,
+    ) {
+        let mut transfer = Transfer { handle, tag, started: None };
         // The backlog is empty unless the window is closed, so this preserves the order.
-        if let Some(remainder) = self.transfer(out, (handle, tag, None), head, rest) {
-            self.backlog.push_back(remainder);
+        if !self.transfer(out, &mut transfer, &mut head, &mut rest) {
+            let payload = Payload::InMemory { head: Bytes::copy_from_slice(head), rest };
+            self.backlog_bytes += payload.len();
+            self.backlog.push_back(Queued::Transfer(transfer, payload));
         }
     }
 
-    /// Sends as many frames of a delivery as the window allows, and returns the remainder for the backlog.
+    /// Sends as many frames of a delivery as the window allows, and returns whether the delivery is complete.
     #[inline]
-    fn transfer(
-        &mut self,
-        out: &mut FrameWriter,
-        (handle, tag, mut started): (u32, Option<u64>, Option<Outgoing>),
-        mut head: &[u8],
-        mut rest: Bytes,
-    ) -> Option<Queued> {
+    fn transfer(&mut self, out: &mut FrameWriter, transfer: &mut Transfer, head: &mut &[u8], rest: &mut Bytes) -> bool {
         while self.remote_incoming_window > 0 {
             self.remote_incoming_window -= 1;
             self.next_outgoing_id = self.next_outgoing_id.wrapping_add(1);
-            let delivery = *started.get_or_insert_with(|| self.start(handle, tag));
-            if out.transfer(delivery, &mut head, &mut rest) {
-                return None;
+            let delivery = *transfer.started.get_or_insert_with(|| self.start(transfer.handle, transfer.tag));
+            if out.transfer(delivery, head, rest) {
+                return true;
             }
         }
-        self.backlog_bytes += head.len() + rest.len();
-        Some(Queued::Transfer { handle, tag, started, head: Bytes::copy_from_slice(head), rest })
+        false
     }
 
     #[inline]
@@ -237,11 +295,11 @@ impl Transport {
     pub(super) fn forget(&mut self, out: &mut FrameWriter, link: u32) {
         self.unsettled.retain(|delivery| delivery.handle != link);
         self.backlog.retain(|queued| match queued {
-            Queued::Transfer { handle, head, rest, .. } if *handle == link => {
-                self.backlog_bytes -= head.len() + rest.len();
+            Queued::Transfer(transfer, payload) if transfer.handle == link => {
+                self.backlog_bytes -= payload.len();
                 false
             }
-            Queued::Transfer { .. } => true,
+            Queued::Transfer(..) => true,
             Queued::Flow(flow) => flow.handle != link,
         });
         self.send_backlog(out);
@@ -289,7 +347,6 @@ impl Transport {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Buf;
     use warren_amqp10::{Body, FrameReader};
 
     use super::*;
@@ -341,6 +398,23 @@ mod tests {
         transport.on_flow(&mut out, &Flow { next_incoming_id: Some(0), incoming_window: 3, ..Flow::default() });
         assert_eq!(sent(&mut out), ["transfer 0", "transfer 1", "flow Some(0)"]);
         assert_eq!((transport.backlog_bytes(), transport.is_ready()), (0, false));
+    }
+
+    #[test]
+    fn a_spooled_delivery_has_the_same_frames_and_releases_its_body() {
+        let body: Bytes = (0..300_000).map(|index| (index % 251) as u8).collect();
+        let (mut open, mut expected) = begin(u32::MAX);
+        open.deliver(&mut expected, 0, None, b"head", body.clone());
+        let expected = expected.copy_to_bytes(expected.len());
+        let (mut transport, mut out) = begin(0);
+        transport.deliver(&mut out, 0, None, b"head", body.clone());
+        transport.spool_backlog(&Spool::default());
+        assert!(body.is_unique());
+        for incoming_window in 0..700 {
+            transport.on_flow(&mut out, &Flow { incoming_window, ..Flow::default() });
+        }
+        assert!(out.copy_to_bytes(out.len()) == expected);
+        assert_eq!(transport.backlog_bytes(), 0);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use crate::auth::audit::Entry;
 use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::exchanges::name_of;
 use crate::request::Query;
+use crate::spooled::SpooledJson;
 use crate::state::Api;
 
 /// Fields of the body that publishes a message.
@@ -194,7 +195,7 @@ pub(crate) async fn get(
     api: Api,
     Path((vhost, name)): Path<(String, String)>,
     bytes: Bytes,
-) -> ApiResult<Json<Vec<Value>>> {
+) -> ApiResult {
     let body = Body::read(&bytes, GET)?;
     let disposition = disposition(body.text_or_empty("ackmode"))?;
     let as_text = match body.text_or_empty("encoding") {
@@ -212,17 +213,17 @@ pub(crate) async fn get(
         && let Some(fetched) = channel.get(&name).await?
     {
         size += fetched.message.properties.len() + fetched.message.body.len().min(truncate);
-        rows.push(row(&fetched, as_text, truncate));
+        rows.push(SpooledJson::new(&api, &row(&fetched, as_text, truncate))?);
     }
     if disposition == Disposition::Requeue || rows.is_empty() {
         audit.set_read_only();
     }
     channel.settle_all(disposition).await?;
-    Ok(Json(rows))
+    Ok(SpooledJson::array(rows))
 }
 
 /// See [`control_paths::PEEK`](warren_http_client::model::control_paths::PEEK).
-pub(crate) async fn peek(user: User, api: Api, uri: Uri) -> ApiResult<Json<Value>> {
+pub(crate) async fn peek(user: User, api: Api, uri: Uri) -> ApiResult<SpooledJson> {
     let query = Query::parse(uri.query());
     let [vhost, name] = ["vhost", "queue"].map(|key| query.raw(key).unwrap_or_default());
     let position = query.text("position").and_then(|text| text.parse::<u32>().ok()).filter(|position| *position > 0);
@@ -230,7 +231,7 @@ pub(crate) async fn peek(user: User, api: Api, uri: Uri) -> ApiResult<Json<Value
     let truncate = query.text("truncate").and_then(|text| text.parse().ok()).unwrap_or(usize::MAX);
     user.resolve(|| queue(&api, &user, vhost, name)).await?;
     let message = channel(&api, &user, vhost).peek(name, position).await?;
-    Ok(Json(message.map_or(Value::Null, |message| shown(&message, truncate))))
+    SpooledJson::new(&api, &message.map_or(Value::Null, |message| shown(&message, truncate)))
 }
 
 /// A message for an operator, with up to `truncate` bytes of its body.

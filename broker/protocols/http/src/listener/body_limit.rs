@@ -20,10 +20,10 @@ use crate::error::ApiError;
 pub(crate) const MAX_BODY_BYTES: usize = 64 << 20;
 
 /// The only route that reads its body before authentication, and the limit of that body.
-const LOGIN: &str = "/api/login";
+pub(super) const LOGIN: &str = "/api/login";
 const MAX_LOGIN_BODY: usize = 64 << 10;
 /// This route streams a whole queue from an administrator, as fast as the queue accepts it. It has no limits.
-const RESTORE: &str = "/api/queues/{vhost}/{name}/restore";
+pub(super) const RESTORE: &str = "/api/queues/{vhost}/{name}/restore";
 
 /// A body must arrive within this time, plus [`TIME_PER_BYTE`] for each byte that has arrived.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -56,12 +56,12 @@ fn too_large(limit: usize) -> ApiError {
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason)
 }
 
-fn too_slow() -> ApiError {
+pub(super) fn too_slow() -> ApiError {
     ApiError::new(StatusCode::REQUEST_TIMEOUT, "request_timeout", "the request body did not arrive in time")
 }
 
 /// The rest of the body is not read, so the connection cannot be reused.
-fn reject(error: ApiError) -> Response {
+pub(super) fn reject(error: ApiError) -> Response {
     ([(header::CONNECTION, HeaderValue::from_static("close"))], error).into_response()
 }
 

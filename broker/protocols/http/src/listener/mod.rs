@@ -7,6 +7,7 @@
 //! the encrypted page ([`admit`]).
 
 pub(crate) mod body_limit;
+pub(crate) mod body_memory;
 pub(crate) mod browsers;
 pub(crate) mod proxies;
 
@@ -24,7 +25,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::serve::{IncomingStream, Listener};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -39,6 +40,8 @@ pub(crate) const FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The bytes that the kernel holds for a client that does not read.
+const MAX_UNSENT_BYTES: usize = 128 << 10;
 /// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
 
@@ -122,6 +125,7 @@ impl Listener for Bounded {
                     let from = warren_sockets::canonical(from);
                     // If this fails, responses are slower, but not wrong.
                     let _ = stream.set_nodelay(true);
+                    warren_client_layer::listener::limit_unsent(&stream, MAX_UNSENT_BYTES);
                     let Some(encryption) = self.encryption.clone() else {
                         return (Connection::new(Stream::Plain(stream), place), Caller::plain(from));
                     };
@@ -231,13 +235,17 @@ impl Connection {
     }
 }
 
+/// The maximum size of a read in bytes. The HTTP library grows its buffer after larger reads, and an idle connection
+/// would keep that buffer.
+const MAX_READ: u64 = 16 << 10;
+
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = match &mut self.stream {
-            Stream::Plain(stream) => Pin::new(stream).poll_read(context, into),
-            Stream::Encrypted(stream) => Pin::new(stream).poll_read(context, into),
-            Stream::Unix(stream) => Pin::new(stream).poll_read(context, into),
-            Stream::Sealed(stream) => Pin::new(stream).poll_read(context, into),
+            Stream::Plain(stream) => Pin::new(&mut stream.take(MAX_READ)).poll_read(context, into),
+            Stream::Encrypted(stream) => Pin::new(&mut stream.take(MAX_READ)).poll_read(context, into),
+            Stream::Unix(stream) => Pin::new(&mut stream.take(MAX_READ)).poll_read(context, into),
+            Stream::Sealed(stream) => Pin::new(&mut stream.take(MAX_READ)).poll_read(context, into),
         };
         if read.is_ready() {
             self.silent.as_mut().reset(Instant::now() + IDLE_TIMEOUT);

@@ -23,7 +23,7 @@ use crate::auth::sessions;
 use crate::dialect;
 use crate::handlers::{metrics, page};
 use crate::listener::body_limit::MAX_BODY_BYTES;
-use crate::listener::{admit, browsers};
+use crate::listener::{admit, body_memory, browsers};
 use crate::routes::operations::{Allowed, Operations, nowhere};
 use crate::state::Api;
 
@@ -58,6 +58,7 @@ pub(crate) fn router(api: Api) -> Router {
         // A route layer, because it needs to know which route matched.
         .route_layer(from_fn(move |request, next| Allowed::advertise(allowed.clone(), request, next)))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(from_fn_with_state(api.clients.input().publishes.clone(), body_memory::reserve))
         .layer(from_fn(admit))
         .layer(map_response(head))
         .layer(from_fn_with_state(api.clone(), browsers::answer))

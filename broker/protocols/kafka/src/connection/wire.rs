@@ -33,6 +33,14 @@ impl Buffers for Wire {
         &mut self.requests
     }
 
+    fn unread(&mut self) -> &mut BytesMut {
+        &mut self.requests
+    }
+
+    fn shrink_output(&mut self) {
+        self.responses.shrink();
+    }
+
     fn output(&mut self) -> &mut impl Buf {
         &mut self.responses
     }

@@ -28,6 +28,7 @@ pub(crate) async fn fetch(Call { session, version, .. }: Call, request: Request)
     };
     let is_kept = state.is_kept();
     state.cursors.refresh(&session).await;
-    let responses = Reading::new(&mut state.cursors, &request, is_kept).run().await;
+    let memory = session.server.clients.settings().spool.pool();
+    let responses = Reading::new(&mut state.cursors, &request, is_kept, memory).run().await;
     Response { session_id: session.fetches.end(state), responses, ..Response::default() }
 }

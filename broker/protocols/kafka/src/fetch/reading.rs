@@ -11,6 +11,7 @@ use warren_client_layer::streams::{Bounds, Fetch, Fetched, Isolation, Offset, St
 use warren_convert::kafka::Served;
 use warren_kafka::messages::fetch::{AbortedTransaction, PartitionData, Request, TopicResponse};
 use warren_kafka::{ErrorCode, Uuid};
+use warren_memory::{Pool, Reservation};
 use warren_message::Format;
 
 use super::cursors::{Cursor, Cursors, SLOW_PARTITION};
@@ -47,6 +48,8 @@ pub(super) struct Reading<'a> {
     needs_watches: bool,
     deadline: Instant,
     size: usize,
+    /// The charge for `size`.
+    charge: Reservation,
     min_bytes: usize,
     max_bytes: usize,
     scratch: BytesMut,
@@ -54,7 +57,7 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// `is_kept` is set if the cursors outlive the request.
-    pub(super) fn new(cursors: &'a mut Cursors, request: &Request, is_kept: bool) -> Self {
+    pub(super) fn new(cursors: &'a mut Cursors, request: &Request, is_kept: bool, memory: &Pool) -> Self {
         let bytes = |limit: i32| limit.max(0) as usize;
         Self {
             cursors,
@@ -63,6 +66,7 @@ impl<'a> Reading<'a> {
             needs_watches: is_kept || may_wait(request),
             deadline: Instant::now() + Duration::from_millis(request.max_wait_ms.max(0) as u64),
             size: 0,
+            charge: memory.charge(0),
             min_bytes: bytes(request.min_bytes),
             max_bytes: bytes(request.max_bytes).clamp(1, MAX_BYTES),
             scratch: BytesMut::new(),
@@ -135,8 +139,24 @@ impl<'a> Reading<'a> {
                 if self.needs_watches {
                     self.cursors.watch(index, self.parts[index].next);
                 }
+                if self.end_if_memory_is_short() && room > 0 {
+                    // The other reads are withdrawn, and repeated for the bounds only.
+                    indexes = (index + 1..self.parts.len()).peekable();
+                    break;
+                }
             }
         }
+    }
+
+    /// Charges the records to the memory budget, and declares the response full if that has no room. Only a complete
+    /// response can move to the spool.
+    fn end_if_memory_is_short(&mut self) -> bool {
+        self.charge.resize(self.size);
+        let is_short = self.size > 0 && !self.charge.pool().has_room();
+        if is_short {
+            self.max_bytes = self.max_bytes.min(self.size);
+        }
+        is_short
     }
 
     fn accept(&mut self, index: usize, result: Result<Fetched, StreamError>) {

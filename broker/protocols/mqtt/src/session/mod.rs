@@ -127,7 +127,12 @@ impl StateMachine for Session {
         matches!(work, Work::Evicted(eviction) if self.reads_before_eviction(eviction))
     }
 
+    fn deferred_bytes(&self) -> usize {
+        self.inbound.held_bytes()
+    }
+
     fn on_input(&mut self, input: Input<Work>) -> Result<(), ()> {
+        self.wire.out.spooled = self.connection.spooled();
         if let Err(fault) = self.check_subscriptions() {
             self.fail(fault);
         }
@@ -138,17 +143,19 @@ impl StateMachine for Session {
     }
 
     fn advance(&mut self) -> Result<(), ()> {
+        self.wire.out.spooled = self.connection.spooled();
         // Each failure may leave work that closing completes, such as answers that are due.
         while let Err(fault) = self.try_advance() {
             if !self.fail(fault) {
                 break;
             }
         }
+        self.state.outbound.spool_blocked(|| self.connection.context.claim_spool());
         self.claim.count_packets(std::mem::take(&mut self.inbound.received), std::mem::take(&mut self.wire.out.sent));
         for (place, cause) in std::mem::take(&mut self.state.skipped) {
             self.connection.context.broker().incidents().skipped(place.queue, place.offset, "an MQTT session", cause);
         }
-        if std::mem::take(&mut self.state.has_deliveries) && self.wire.out.buffer.is_empty() {
+        if std::mem::take(&mut self.state.has_deliveries) && self.wire.out.unwritten() == 0 {
             self.connection.skip_deliveries();
         }
         if self.may_finish() { Err(()) } else { Ok(()) }
@@ -244,7 +251,7 @@ impl Session {
     }
 
     fn is_output_full(&self) -> bool {
-        self.wire.out.buffer.len() >= self.connection.context.settings().output_budget
+        self.wire.out.unwritten() >= self.connection.context.settings().output_budget
     }
 
     /// Does everything that is possible without waiting.
@@ -376,7 +383,7 @@ impl Session {
     fn check_keep_alive(&mut self) -> Result<(), Fault> {
         let now = Instant::now();
         // Silence does not count while the broker is not reading, unless the client has caused that.
-        if !self.may_read() && !self.is_output_full() {
+        if (!self.may_read() || self.connection.waits_for_memory()) && !self.is_output_full() {
             self.keep_alive.on_activity(now);
         }
         match self.keep_alive.has_expired(now) && self.closing.is_none() {

@@ -256,7 +256,8 @@ impl Session {
         let (ctx, config) = (&self.connection.context, &self.server.config);
         let subscriber = self.subscriber.get_or_insert_with(|| {
             let (vhost, buffer) = (&ctx.access().vhost, config.subscriber_buffer.get() as usize);
-            Box::new(Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer))
+            let spool = ctx.settings().spool.clone();
+            Box::new(Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer, spool))
         });
         match path {
             Path::Direct => subscriber.subscribe(filter),

@@ -266,6 +266,10 @@ impl StateMachine for Session {
         self.intervals.into()
     }
 
+    fn deferred_bytes(&self) -> usize {
+        self.current.as_ref().map_or(0, Frame::size)
+    }
+
     fn on_input(&mut self, input: Input<Infallible>) -> Result<(), End> {
         match input {
             Input::Read(_) if self.disconnect.is_some() => self.wire.frames = warren_stomp::FrameReader::new(0),

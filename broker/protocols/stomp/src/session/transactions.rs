@@ -5,6 +5,7 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_client_layer::ChannelError;
 use warren_client_layer::channel::{Disposition, Publish};
+use warren_client_layer::context::Uncommitted;
 use warren_stomp::{Command, Frame};
 
 use super::Session;
@@ -28,6 +29,7 @@ pub(super) struct Transaction {
     actions: Vec<(Action, Option<Vec<u8>>)>,
     /// The memory that `actions` retains, in bytes.
     size: usize,
+    memory: Uncommitted,
 }
 
 /// The open transactions by name.
@@ -87,6 +89,7 @@ impl Session {
         if *total + size > budget {
             return Err(ChannelError::TransactionTooLarge(budget).into());
         }
+        transaction.memory.grow_to(&self.connection.context, transaction.size + size)?;
         if let Action::Publish(publish) = &mut action {
             // Copied, because a slice would keep the read buffer alive.
             publish.body = Bytes::copy_from_slice(&publish.body);

@@ -157,7 +157,7 @@ impl Session {
         self.work.request.is_some()
             || self.work.stores.len() >= MAX_STORES
             || self.connection.is_paused()
-            || self.wire.out.len() >= self.connection.context.settings().output_budget
+            || self.connection.spooled() + self.wire.out.len() >= self.connection.context.settings().output_budget
     }
 
     fn on_commands(&mut self) -> Result<(), End> {
@@ -310,6 +310,10 @@ impl StateMachine for Session {
 
     fn heartbeats(&self) -> HeartbeatIntervals {
         HeartbeatIntervals::symmetric(self.connection.context.info().tuning.heartbeat)
+    }
+
+    fn deferred_bytes(&self) -> usize {
+        if self.blocked.is_some() || self.work.request.is_some() { self.wire.last_frame_size } else { 0 }
     }
 
     fn on_input(&mut self, input: Input<Progress>) -> Result<(), End> {

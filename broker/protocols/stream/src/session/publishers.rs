@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tracing::{debug, warn};
 use warren_broker::process::heavy;
 use warren_catalog::{Capability, Verb};
+use warren_client_layer::intake::InputPools;
 use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};
 use warren_convert::stream::{check, check_if_small};
@@ -85,7 +87,7 @@ impl DeclaredPublisher {
 }
 
 /// The errors of the entries that other protocols could not read, by their positions in the frame.
-async fn find_unreadable(publish: &Publish) -> BTreeMap<usize, Malformed> {
+async fn find_unreadable(publish: &Publish, pools: &InputPools) -> BTreeMap<usize, Malformed> {
     let mut unreadable = BTreeMap::new();
     for (position, Published { entry, .. }) in publish.entries().enumerate() {
         if entry.is_compressed() {
@@ -94,7 +96,11 @@ async fn find_unreadable(publish: &Publish) -> BTreeMap<usize, Malformed> {
         }
         let checked = match check_if_small(&entry) {
             Some(checked) => checked,
-            None => heavy::run(|| check(&entry)).await,
+            None => {
+                let size = entry.sub_batch.map_or(0, |header| header.uncompressed_size as usize);
+                let _memory = pools.unpacked.reserve(size).await;
+                heavy::run(|| check(&entry)).await
+            }
         };
         unreadable.extend(checked.err().map(|error| (position, error)));
     }
@@ -172,7 +178,8 @@ impl Session {
             *budget = left;
             return self.stage(&publish, |_, _| Ok(()));
         }
-        let checked = async move { (find_unreadable(&publish).await, publish) };
+        let handshake = Arc::clone(&self.handshake);
+        let checked = async move { (find_unreadable(&publish, handshake.clients().input()).await, publish) };
         self.wait(checked, |session, (mut unreadable, publish)| {
             session.stage(&publish, |position, _| unreadable.remove(&position).map_or(Ok(()), Err));
         });

@@ -247,7 +247,8 @@ impl Session {
         let (max_chunk, out) = (MAX_CHUNK.min(frame_max.saturating_sub(DELIVER_OVERHEAD)), &mut self.wire.out);
         let mut has_more = true;
         // A full output would pause the input, and with it the client's requests.
-        while std::mem::take(&mut has_more) && out.len() < context.settings().output_budget / 2 {
+        let budget = (context.settings().output_budget / 2).saturating_sub(self.connection.spooled());
+        while std::mem::take(&mut has_more) && out.len() < budget {
             for (id, subscription) in self.work.subscriptions.iter_mut().filter(|(_, it)| it.report.credit > 0) {
                 let committed = self.wants_committed.then_some(subscription.committed);
                 let skipped =
@@ -263,6 +264,9 @@ impl Session {
                     subscription.start_fetch();
                 }
             }
+        }
+        for subscription in self.work.subscriptions.values_mut() {
+            subscription.chunks.limit(|| self.connection.context.claim_spool());
         }
     }
 }

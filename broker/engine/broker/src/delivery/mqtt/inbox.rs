@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Run;
+use super::run::Waiting;
+use crate::storage::spool::Spool;
 
 /// An inbox that is not blocked lags when more than this fraction of its capacity is used.
 const LAG_DIVISOR: usize = 4;
@@ -24,17 +26,30 @@ const SPARE: usize = 4;
 pub(super) struct Inbox {
     /// In bytes.
     capacity: usize,
+    spool: Spool,
     state: Mutex<State>,
     caught_up: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    runs: VecDeque<Arc<Run>>,
+    runs: VecDeque<Waiting>,
+    /// The number of leading runs that the memory budget accounts for.
+    accounted: usize,
     bytes: usize,
     dropped: u64,
     is_blocked: bool,
     waker: Option<Waker>,
+}
+
+impl State {
+    #[inline]
+    fn limit_if_blocked(&mut self, spool: &Spool) {
+        if self.is_blocked {
+            self.runs.range_mut(self.accounted..).for_each(|run| run.limit(spool));
+            self.accounted = self.runs.len();
+        }
+    }
 }
 
 /// The result of [`Inbox::push`].
@@ -44,19 +59,21 @@ pub(super) struct Pushed {
 }
 
 impl Inbox {
-    pub(super) fn new(capacity: usize) -> Self {
-        Self { capacity, state: Mutex::default(), caught_up: Notify::new() }
+    pub(super) fn new(capacity: usize, spool: Spool) -> Self {
+        Self { capacity, spool, state: Mutex::default(), caught_up: Notify::new() }
     }
 
     /// Adds a run, or drops it if the inbox is full. The last run may exceed the capacity, so that any message fits.
     pub(super) fn push(&self, run: &Arc<Run>) -> Pushed {
         let mut state = self.state.lock();
-        let is_dropped = state.bytes > self.capacity.saturating_mul(if state.is_blocked { 1 } else { BURST_FACTOR });
+        let is_full = state.bytes > self.capacity.saturating_mul(if state.is_blocked { 1 } else { BURST_FACTOR });
+        let is_dropped = is_full || state.is_blocked && self.spool.is_exhausted();
         if is_dropped {
             state.dropped += run.count() as u64;
         } else {
             state.bytes += run.weight();
-            state.runs.push_back(Arc::clone(run));
+            state.runs.push_back(Waiting::InMemory(Arc::clone(run)));
+            state.limit_if_blocked(&self.spool);
         }
         let (waker, is_lagging) = (state.waker.take(), self.is_lagging(&state));
         drop(state);
@@ -67,7 +84,8 @@ impl Inbox {
     pub(super) fn take(&self) -> Option<Arc<Run>> {
         self.change(|state| {
             state.is_blocked = false;
-            let run = state.runs.pop_front()?;
+            let run = state.runs.pop_front()?.into_run();
+            state.accounted = state.accounted.saturating_sub(1);
             state.bytes -= run.weight();
             if state.runs.is_empty() {
                 state.runs.shrink_to(SPARE);
@@ -79,6 +97,7 @@ impl Inbox {
     pub(super) fn poll_ready(&self, context: &Context<'_>, has_room: bool) -> Poll<()> {
         self.change(|state| {
             state.is_blocked = !has_room;
+            state.limit_if_blocked(&self.spool);
             if has_room && !state.runs.is_empty() {
                 return Poll::Ready(());
             }

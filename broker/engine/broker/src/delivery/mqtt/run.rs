@@ -1,10 +1,13 @@
 //! Consecutive messages that go to the same direct subscribers. They share one copy, so the cost of a fan-out is per run
 //! and not per message.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes};
 use warren_convert::mqtt::Publication;
+use warren_memory::Reservation;
+
+use crate::storage::spool::{Spool, Spooled};
 
 /// A run ends when it has this many bytes.
 const MAX_BYTES: usize = 64 << 10;
@@ -22,6 +25,59 @@ pub struct Run {
     has_options: bool,
     /// The packets for MQTT 3 and for MQTT 5.
     packets: [OnceLock<Bytes>; 2],
+    /// Set when the run first waits for a blocked subscriber.
+    keeping: OnceLock<Keeping>,
+}
+
+/// How a run is kept for all blocked subscribers.
+#[derive(Debug)]
+enum Keeping {
+    Charged { _charge: Reservation },
+    Spooled(Arc<SpooledRun>),
+}
+
+#[derive(Debug)]
+pub(super) struct SpooledRun {
+    bytes: Spooled,
+    count: usize,
+    max_len: usize,
+    has_options: bool,
+}
+
+/// A run in a subscriber's buffer.
+#[derive(Debug)]
+pub(super) enum Waiting {
+    InMemory(Arc<Run>),
+    Spooled(Arc<SpooledRun>),
+}
+
+impl Waiting {
+    /// Charges the run to the spool's pool, or moves it to the spool.
+    pub(super) fn limit(&mut self, spool: &Spool) {
+        let Self::InMemory(run) = self else { return };
+        let keeping = run.keeping.get_or_init(|| {
+            let with_packets = 2 * run.weight();
+            if spool.can_spare(with_packets) {
+                return Keeping::Charged { _charge: spool.pool().charge(with_packets) };
+            }
+            let Run { count, max_len, has_options, .. } = **run;
+            Keeping::Spooled(Arc::new(SpooledRun { bytes: spool.store(&run.bytes[..]), count, max_len, has_options }))
+        });
+        if let Keeping::Spooled(spooled) = keeping {
+            *self = Self::Spooled(Arc::clone(spooled));
+        }
+    }
+
+    #[inline]
+    pub(super) fn into_run(self) -> Arc<Run> {
+        match self {
+            Self::InMemory(run) => run,
+            Self::Spooled(spooled) => {
+                let SpooledRun { count, max_len, has_options, .. } = *spooled;
+                Arc::new(Run { bytes: spooled.bytes.load().into(), count, max_len, has_options, ..Run::default() })
+            }
+        }
+    }
 }
 
 impl Run {

@@ -8,6 +8,7 @@ use warren_peer::subscribers::Scope;
 
 use super::inbox::Inbox;
 use super::{Run, Subscribers};
+use crate::storage::spool::Spool;
 
 /// Receives the messages that reach an exchange and match its filters, each at most once. Dropping it unsubscribes.
 pub struct Subscriber {
@@ -21,11 +22,11 @@ impl Subscriber {
     /// Creates a subscriber without filters. New messages are dropped while its output is full and more than
     /// `buffer_bytes` wait for it. Otherwise eight times as many may wait.
     #[must_use]
-    pub fn new(subscribers: &Arc<Subscribers>, vhost: &str, exchange: &str, buffer_bytes: usize) -> Self {
+    pub fn new(subscribers: &Arc<Subscribers>, vhost: &str, exchange: &str, buffer_bytes: usize, spool: Spool) -> Self {
         Self {
             subscribers: Arc::clone(subscribers),
             scope: Arc::new(Scope { vhost: vhost.to_owned(), exchange: exchange.to_owned() }),
-            inbox: Arc::new(Inbox::new(buffer_bytes)),
+            inbox: Arc::new(Inbox::new(buffer_bytes, spool)),
             filters: BTreeSet::new(),
         }
     }

@@ -17,12 +17,13 @@ use warren_store::ClusterId;
 
 use super::*;
 use crate::peer::{LinkConfig, LinkEvents, LinkHandle, Links};
+use crate::storage::spool::Spool;
 
 const BUFFER: usize = 1 << 20;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 fn subscriber(subscribers: &Arc<Subscribers>, filters: &[&str]) -> Subscriber {
-    let mut subscriber = Subscriber::new(subscribers, "/", "x", BUFFER);
+    let mut subscriber = Subscriber::new(subscribers, "/", "x", BUFFER, Spool::default());
     filters.iter().for_each(|filter| subscriber.subscribe(filter));
     subscriber
 }
@@ -56,7 +57,7 @@ fn is_ready(future: impl Future) -> bool {
 fn each_subscriber_receives_its_messages_once_and_in_order() {
     let subscribers = Arc::default();
     let (all, one) = (subscriber(&subscribers, &["#", "a/+", "+/1"]), subscriber(&subscribers, &["a/1"]));
-    let mut elsewhere = Subscriber::new(&subscribers, "other", "x", BUFFER);
+    let mut elsewhere = Subscriber::new(&subscribers, "other", "x", BUFFER, Spool::default());
     elsewhere.subscribe("#");
     let sent = ["a/1", "a/1", "a/2", "$a/1", "b", "a/1"];
     assert!(send(&subscribers, &sent, 1).is_none());
@@ -218,4 +219,18 @@ async fn a_publisher_pauses_until_the_subscribers_of_another_node_catch_up() {
     assert_eq!(receive(&remote, 7).await.len(), 7);
     pause.await;
     assert!(send(&here, &["a"], 1).is_none());
+}
+
+#[test]
+fn blocked_subscribers_share_one_spooled_copy() {
+    let spool = Spool::new(warren_memory::Pool::new(1), &std::env::temp_dir(), 0);
+    let subscribers = Arc::<Subscribers>::default();
+    let mut blocked = [(); 3].map(|()| Subscriber::new(&subscribers, "/", "x", BUFFER, spool.clone()));
+    blocked.iter_mut().for_each(|subscriber| subscriber.subscribe("#"));
+    send(&subscribers, &["before"], 100_000);
+    assert!(blocked.iter().all(|subscriber| !is_ready(subscriber.ready(false))));
+    send(&subscribers, &["after"], 100_000);
+    assert!((200_000..201_000).contains(&spool.bytes_on_disk()));
+    assert!(blocked.iter().all(|subscriber| topics(subscriber) == ["before", "after"]));
+    assert_eq!(spool.bytes_on_disk(), 0);
 }

@@ -12,7 +12,8 @@ use warren_replication::step::Committed;
 use warren_replication::types::{Assignment, Offset};
 
 use super::{Leader, Shared, Stage};
-use crate::bodies::{Budget, Destination};
+use crate::bodies::Destination;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::Log;
 use crate::local_queue::Reader;
@@ -47,6 +48,8 @@ impl Leader {
         if !weights.is_empty() {
             if let Some(entry) = &entry {
                 shared.traces.kept(entry, &shared.assignment);
+            }
+            if let Some(entry) = entry.as_ref().filter(|_| !shared.is_congested(cluster)) {
                 shared.bodies.committed((entry, weights.len()), shared.queue.counts(), budget, settings);
                 if let Some(scan) = dispatch.scan.as_mut().filter(|_| !shared.bodies.contains(first)) {
                     scan.committed(index, entry, budget, settings);

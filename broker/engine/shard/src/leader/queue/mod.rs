@@ -23,6 +23,7 @@ mod inbox;
 mod inspection;
 mod intake;
 mod lifecycle;
+mod memory;
 mod pump;
 mod queries;
 mod queued_keys;
@@ -42,7 +43,7 @@ use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Assignment, Boot, Clock, Moment, NodeId, Process};
 
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::{Common, Disconnect};
 use crate::step::{SiteStatus, SoleConsumer};

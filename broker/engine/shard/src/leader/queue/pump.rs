@@ -27,7 +27,7 @@ use warren_replication::step::PublishedBlock;
 use warren_replication::types::{Index, NodeId, Process, SessionKind};
 
 use super::{Leader, Shared, Stage, dispatch};
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::Log;
 use crate::step::{CatalogRequest, Trace, Transfers};

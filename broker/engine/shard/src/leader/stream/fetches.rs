@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_queue_messages::{Bounds, Fetch, Fetched, Isolation, Start, Stored, ToEntry};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Moment, Offset, Process};
+use warren_replication::types::{Moment, NodeId, Offset, Process};
 
+use super::burst::Burst;
 use super::last::Last;
 use super::searches::{Searcher, Searches, Target};
 use super::{bounds, filter};
@@ -47,6 +48,7 @@ pub(super) struct Source<'a> {
     pub(super) pages: &'a mut Pages,
     pub(super) searches: &'a mut Searches,
     pub(super) settings: &'a Settings,
+    pub(super) burst: Burst<'a>,
     /// Whether the cache has room for pages that no fetch has asked for yet.
     pub(super) may_read_ahead: bool,
     /// The wall clock, in milliseconds since 1970.
@@ -124,7 +126,7 @@ impl Fetches {
             let Some(open) = self.open.get_mut(&key) else { continue };
             let read_bytes = source.settings.read_bytes;
             let bytes = (open.fetch.max_bytes as usize).clamp(read_bytes, read_bytes * MAX_READ);
-            match open.step(now, bounds, source) {
+            match open.step(key.0.node, now, bounds, source) {
                 Step::Wait => drop(self.waiting.insert((open.deadline, key))),
                 Step::Search(target) => {
                     open.reads += 1;
@@ -157,7 +159,7 @@ impl Source<'_> {
 }
 
 impl Open {
-    fn step(&mut self, now: Moment, bounds: Bounds, source: &mut Source<'_>) -> Step {
+    fn step(&mut self, node: NodeId, now: Moment, bounds: Bounds, source: &mut Source<'_>) -> Step {
         let limit = bounds.limit(self.fetch.isolation).0;
         let next = match (self.next, self.fetch.from) {
             (Some(next), _) => next,
@@ -181,7 +183,9 @@ impl Open {
         if self.fetch.max_bytes == 0 {
             return Step::Answer(fetched);
         }
-        self.collect(&mut fetched, limit, source);
+        if source.burst.allows(node) {
+            self.collect(&mut fetched, limit, source);
+        }
         self.next = Some(fetched.next.0);
         // Only a reader that can continue at `next` is answered early. Kafka's clients advance by batches alone.
         let is_slow = self.reads >= MAX_READS && self.fetch.isolation == Isolation::Visible;
@@ -212,6 +216,7 @@ impl Open {
                     return;
                 }
                 room = room.saturating_sub(weight);
+                source.burst.spend(weight);
                 let aborted = filter::aborted(state, stored).filter(|_| isolation == Isolation::Committed);
                 fetched.aborted.extend(aborted.filter(|aborted| !fetched.aborted.contains(aborted)));
                 fetched.messages.push(stored.clone());

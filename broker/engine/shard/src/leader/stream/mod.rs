@@ -12,6 +12,7 @@
 //! - `overlaps` splits the batches that repeat some of their producer's messages
 //! - `late` keeps the records of a former active site from superseding newer ones
 
+mod burst;
 mod fetches;
 mod filter;
 mod last;
@@ -39,13 +40,14 @@ use warren_replication::step::{Committed, Proposal, Terms};
 use warren_replication::types::{Clock, Index, Moment, Offset, Process, SessionKind};
 use warren_selector::Selector;
 
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::{Common, Disconnect, Log, moves, with_senders};
 use crate::pages::Pages;
 use crate::settings::Settings;
 use crate::wakeup::Wakeup;
 use crate::{dedup_keys, standby};
+use burst::Burst;
 use fetches::Fetches;
 use last::Last;
 use late::{Late, Publish, is_late};
@@ -67,6 +69,8 @@ pub(crate) struct Stream {
     readers: Option<Readers<ConsumerKey>>,
     filters: FxHashMap<ConsumerKey, (Option<Box<StreamFilter>>, Option<Selector>)>,
     pages: Pages,
+    /// Whether a read of the log has completed since the last pump.
+    has_read: bool,
     searches: Searches,
     fetches: Fetches,
     subscribers: Subscribers,
@@ -111,6 +115,7 @@ impl Stream {
             readers: None,
             filters: FxHashMap::default(),
             pages: Pages::default(),
+            has_read: false,
             searches: Searches::default(),
             fetches: Fetches::default(),
             subscribers: Subscribers::new(common.epoch),
@@ -392,23 +397,20 @@ impl Stream {
         for (consumer, standing) in self.subscribers.elect(cluster.now, &cluster.live, cluster.reattach_grace()) {
             self.common.outboxes.to(consumer.process).consuming.push(ToEntry::Standing { consumer, standing });
         }
+        let mut burst = Burst::new(cluster, std::mem::take(&mut self.has_read));
         // Fetches also serve operators and the broker itself, so the protocols apply a pause to theirs.
         if !self.rules.paused {
-            self.serve_readers(log.replica, cluster);
+            self.serve_readers(log.replica, &mut burst, cluster);
         }
-        self.serve_fetches(log.replica, budget, cluster);
+        self.serve_fetches(log.replica, burst, budget, cluster);
         if let Some(readers) = &mut self.readers {
             if self.rules.paused {
                 self.common.drains.consumers().for_each(|reader| readers.revoke(reader));
             }
             self.common.drains.report(&mut self.common.outboxes, |reader| readers.drain(reader));
         }
-        if self.readers.as_ref().is_none_or(Readers::is_empty) {
-            // Fetches have been served from their pages, so many streams need not exceed the cache by one page each.
-            match self.fetches.is_active() {
-                true => self.pages.trim(budget, &cluster.settings),
-                false => self.pages.clear(budget),
-            }
+        if self.readers.as_ref().is_none_or(Readers::is_empty) && !self.fetches.is_active() {
+            self.pages.clear(budget);
         }
     }
 

@@ -17,6 +17,7 @@ use super::bounds;
 use super::fetches::FetchKey;
 use super::last::{Last, Scanned};
 use crate::pages::{Page, Pages};
+use crate::step::Outlet;
 
 /// The maximum number of concurrent reads per stream: of the store, and separately of the bucket.
 const MAX_READS: usize = 4;
@@ -34,6 +35,17 @@ pub(super) enum Searcher {
     Late,
     /// The search finds the first message that has not expired.
     Retention,
+}
+
+impl Searcher {
+    fn outlet(self) -> Option<Outlet> {
+        match self {
+            Self::Reader(ConsumerKey { process, .. }) | Self::Fetch((process, _)) => {
+                Some(Outlet::Clients(process.node))
+            }
+            Self::ReadAhead | Self::Late | Self::Retention => None,
+        }
+    }
 }
 
 /// The message that a search looks for: the first one with at least this value, or the newest visible one.
@@ -144,9 +156,9 @@ impl Searches {
         self.reads.values_mut().for_each(|read| read.searches.retain(|search| search.by != by));
     }
 
-    /// Starts reads for waiting searches, up to the limit. `ask` gets the first entry and the number of bytes, and
-    /// returns the number of the request.
-    pub(super) fn read(&mut self, replica: &Replica, mut ask: impl FnMut(Index, usize) -> u64) {
+    /// Starts reads for waiting searches, up to the limit. `ask` gets the first entry, the number of bytes and the
+    /// outlet, and returns the number of the request.
+    pub(super) fn read(&mut self, replica: &Replica, mut ask: impl FnMut(Index, usize, Option<Outlet>) -> u64) {
         let offloaded = replica.offloaded();
         let mut blocked = Vec::new();
         while self.has_room(false)
@@ -160,7 +172,7 @@ impl Searches {
                 None if !has_room => blocked.push(search),
                 None => {
                     // At least one entry is returned, so one byte asks for exactly one entry.
-                    let request = ask(first, if is_probe { 1 } else { search.bytes });
+                    let request = ask(first, if is_probe { 1 } else { search.bytes }, search.by.outlet());
                     self.reads.insert(request, Read { first, is_probe, is_from_bucket, searches: vec![search] });
                 }
             }

@@ -4,18 +4,20 @@ use bytes::Bytes;
 use warren_replication::replica::Replica;
 use warren_replication::types::Index;
 
+use super::burst::Burst;
 use super::fetches::Source;
 use super::searches::{Searcher, Target};
 use super::{Stream, filter, first};
 use crate::allowance::Allowance;
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::weight;
 use crate::settings::Settings;
+use crate::step::Outlet;
 
 impl Stream {
     /// Gives consumers messages that are in memory. The others wait until theirs are read from the log.
-    pub(super) fn serve_readers(&mut self, replica: &Replica, cluster: &Cluster) {
+    pub(super) fn serve_readers(&mut self, replica: &Replica, burst: &mut Burst<'_>, cluster: &Cluster) {
         let settings = &cluster.settings;
         let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
         let mut allowance = Allowance::new(settings.scan_steps);
@@ -25,7 +27,7 @@ impl Stream {
                 readers.sent(&turn.key, std::iter::empty(), from, false);
                 continue;
             }
-            let Some((page, end)) = self.pages.from(from) else {
+            let Some((page, end)) = self.pages.from(from).filter(|_| burst.allows(turn.key.process.node)) else {
                 readers.sent(&turn.key, std::iter::empty(), from, true);
                 let by = Searcher::Reader(turn.key);
                 self.searches.start(by, Target::Offset(from), settings.read_bytes, &self.pages, replica);
@@ -53,6 +55,7 @@ impl Stream {
                 }
             }
             readers.sent(&turn.key, messages.iter().map(|(_, message)| weight(message)), next, is_postponed);
+            burst.spend(bytes as usize);
             if is_postponed {
                 // The read only causes another turn.
                 let by = Searcher::Reader(turn.key);
@@ -62,17 +65,25 @@ impl Stream {
         }
     }
 
-    pub(super) fn serve_fetches(&mut self, replica: &Replica, budget: &Budget, cluster: &Cluster) {
+    pub(super) fn serve_fetches(&mut self, replica: &Replica, burst: Burst<'_>, budget: &Budget, cluster: &Cluster) {
         let (pages, searches, settings) = (&mut self.pages, &mut self.searches, &cluster.settings);
-        let may_read_ahead = budget.used < settings.shard_cache / 2;
-        let mut source = Source { replica, pages, searches, settings, may_read_ahead, wall: cluster.wall };
+        let may_read_ahead = budget.cached < settings.shard_cache / 2;
+        let mut source = Source { replica, pages, searches, settings, burst, may_read_ahead, wall: cluster.wall };
         self.common.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.common.outboxes);
     }
 
-    /// Asks for the parts of the log that readers wait for. `ask` gets the first entry and the
-    /// number of bytes, and returns the number of the request.
-    pub(crate) fn read_log(&mut self, replica: &Replica, ask: impl FnMut(Index, usize) -> u64) {
+    /// Asks for the parts of the log that readers wait for. `ask` gets the first entry, the
+    /// number of bytes and the outlet, and returns the number of the request.
+    pub(crate) fn read_log(&mut self, replica: &Replica, ask: impl FnMut(Index, usize, Option<Outlet>) -> u64) {
         self.searches.read(replica, ask);
+    }
+
+    pub(crate) fn has_cache(&self) -> bool {
+        !self.pages.is_empty()
+    }
+
+    pub(crate) fn evict_cache(&mut self, budget: &mut Budget) {
+        self.pages.evict_all(budget);
     }
 
     /// A pass of key compaction is in the store. Pages must not keep a record longer than the log keeps its tombstone,
@@ -93,6 +104,7 @@ impl Stream {
         settings: &Settings,
     ) {
         let Some(readers) = &mut self.readers else { return };
+        self.has_read = true;
         let mut unexpired = None;
         let page = self.searches.answered(request, entries, replica, settings.codec, |by, target, offset| {
             match (by, target) {

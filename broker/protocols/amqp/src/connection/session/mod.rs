@@ -55,6 +55,10 @@ impl StateMachine for Session {
         self.close_deadline
     }
 
+    fn deferred_bytes(&self) -> usize {
+        self.deferred_bytes
+    }
+
     fn on_input(&mut self, input: Input<Infallible>) -> Result<(), End> {
         match input {
             Input::Read(_) => self.on_frames()?,

@@ -17,6 +17,7 @@ use crate::auth::User;
 use crate::auth::audit::Entry;
 use crate::error::{ApiError, ApiResult};
 use crate::request::Query;
+use crate::spooled::SpooledJson;
 use crate::state::Api;
 
 /// Query parameters of a page of messages.
@@ -39,12 +40,7 @@ const MAX_MESSAGES: usize = 1_000;
 
 type Named = Path<(String, String)>;
 
-pub(crate) async fn browse(
-    user: User,
-    api: Api,
-    Path((vhost, queue)): Named,
-    uri: Uri,
-) -> ApiResult<Json<MessagePage>> {
+pub(crate) async fn browse(user: User, api: Api, Path((vhost, queue)): Named, uri: Uri) -> ApiResult<SpooledJson> {
     let query = Query::parse(uri.query());
     let number = |name: &str, default: usize| match query.number(name) {
         Ok(given) => Ok(given.map_or(default, |given| usize::try_from(given).unwrap_or(usize::MAX))),
@@ -92,7 +88,7 @@ pub(crate) async fn browse(
             break;
         }
     }
-    Ok(Json(page))
+    SpooledJson::new(&api, &page)
 }
 
 pub(crate) async fn delete(

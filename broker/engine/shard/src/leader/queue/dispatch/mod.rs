@@ -28,7 +28,7 @@ use warren_replication::step::Proposal;
 use warren_replication::types::{Clock, Offset};
 
 use super::{Part, Retirement, Shared};
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::leader::{Disconnect, Log};
 use crate::settings::Settings;
@@ -187,6 +187,6 @@ impl Dispatch {
     }
 
     pub(super) fn drop_scan(&mut self, budget: &mut Budget) {
-        self.scan.take().into_iter().for_each(|mut scan| scan.clear(budget));
+        self.scan.take().into_iter().for_each(|mut scan| scan.evict(budget));
     }
 }

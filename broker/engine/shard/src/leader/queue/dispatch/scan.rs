@@ -9,7 +9,8 @@ use warren_replication::types::Index;
 use warren_selector::Selector;
 
 use crate::allowance::Allowance;
-use crate::bodies::{Bodies, Budget};
+use crate::bodies::Bodies;
+use crate::budget::Budget;
 use crate::cluster::Cluster;
 use crate::pages::{Page, Pages};
 use crate::seek::{ReadTarget, Seek};
@@ -116,7 +117,7 @@ impl Scan {
     }
 
     /// Drops the pages.
-    pub(super) fn clear(&mut self, budget: &mut Budget) {
-        self.pages.clear(budget);
+    pub(crate) fn evict(&mut self, budget: &mut Budget) {
+        self.pages.evict_all(budget);
     }
 }

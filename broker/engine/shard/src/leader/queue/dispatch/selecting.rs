@@ -43,7 +43,7 @@ impl Dispatch {
         let Some(scan) = &mut self.scan else { return };
         let is_browsing = self.browsers.as_mut().is_some_and(|browsers| browsers.serve(scan, cx));
         if !is_browsing && cx.shared.queue.selections().all(|id| cx.shared.queue.selection_head(id).is_none()) {
-            scan.clear(cx.budget);
+            scan.evict(cx.budget);
         }
     }
 

@@ -18,7 +18,7 @@ use warren_replication::types::{Offset, Process};
 
 use super::returns::exceeds_delivery_limit;
 use super::{Retirement, expedite_settles};
-use crate::bodies::Budget;
+use crate::budget::Budget;
 use crate::leader::queue::queries::Query;
 use crate::leader::queue::traces::only;
 use crate::leader::queue::{Shared, Takeover};

@@ -16,7 +16,8 @@ use warren_replication::types::{Moment, Offset, QueueId};
 
 use super::backlogs::Backlogs;
 use super::order::{DeathOrder, Waiting, is_ordered};
-use crate::bodies::{Budget, Destination};
+use crate::bodies::Destination;
+use crate::budget::Budget;
 use crate::leader::Log;
 use crate::leader::queue::Shared;
 use crate::settings::Settings;
@@ -150,6 +151,10 @@ impl TransferQueue {
         } else {
             self.waiting.values_mut().any(|waiting| waiting.remove_one(offset));
         }
+    }
+
+    pub(crate) fn moving_bytes(&self) -> usize {
+        self.moving_bytes
     }
 
     pub(crate) fn is_idle(&self) -> bool {
