@@ -68,7 +68,10 @@ class LimitedCluster(Cluster):
             if kind is None:
                 self.check()
             else:
-                print(self.describe("/api/nodes?columns=name,mem_used,alarms,memory_budget"))
+                print(self.describe("/health"))
+                for node in self.running:
+                    with contextlib.suppress(OSError):
+                        print(f"--- pools of {node.name}:", node.get(f"/api/nodes/{node.name}").get("memory_budget"))
         finally:
             method = "control groups" if self.groups else "watermark only"
             print(f"peaks: {self.describe_peaks()} of {self.limit // MIB} MiB ({method})", flush=True)
