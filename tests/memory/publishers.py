@@ -30,7 +30,11 @@ class Publishers(unittest.TestCase):
         declare(self.cluster, ["work"])
 
     def connect(self, count: int) -> list[Amqp091]:
-        return [self.enterContext(Amqp091(self.node.port)) for _ in range(count)]
+        connected = [Amqp091(self.node.port) for _ in range(count)]
+        # Closing a whole client would wait for a thread that still reads from it.
+        for client in connected:
+            self.addCleanup(client.socket.close)
+        return connected
 
     def run_all(self, work, arguments) -> None:
         futures = [in_background(lambda it=it: work(it)) for it in arguments]

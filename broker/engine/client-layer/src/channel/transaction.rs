@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use rustc_hash::FxHashSet;
+use warren_memory::Reservation;
 use warren_replication::types::QueueId;
 
 use super::barrier::Barrier;
@@ -80,7 +81,7 @@ impl Transaction {
 pub(super) struct Commit {
     /// The publishes that have yet to be sent.
     publishes: VecDeque<Routed>,
-    _memory: Uncommitted,
+    _memory: Option<Reservation>,
     /// The dispositions to send after the last confirm; `None` once they are sent.
     dispositions: Option<Vec<(u64, UnackedDelivery, Disposition)>>,
     /// Whether a queue has rejected a publish.
@@ -120,7 +121,7 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         let commit = Commit {
             publishes: publishes.all.into(),
-            _memory: publishes.memory,
+            _memory: publishes.memory.reservation,
             dispositions: Some(dispositions),
             ..Commit::default()
         };

@@ -13,6 +13,9 @@ use super::throttle::Throttle;
 
 /// How often to check whether a blocked client has disconnected.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a memory alarm lasts before large open transactions are given up. The alarm blocks their commits, so it might
+/// never end otherwise.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A change that the client should be notified of, if its protocol can express it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub(super) struct Alarm {
     /// Whether a client that disconnects is expected to send its publishes again.
     pub(super) retries: bool,
     probe_at: Option<Instant>,
+    /// Boxed, because few connections ever have one.
+    transaction_deadline: Option<Box<Instant>>,
 }
 
 impl Alarm {
@@ -66,6 +71,7 @@ impl Alarm {
             throttle: Throttle::default(),
             retries: false,
             probe_at: None,
+            transaction_deadline: None,
         }
     }
 
@@ -111,6 +117,23 @@ impl Alarm {
         let is_probed = self.blocks() && (self.retries || self.blocking_alarm().is_some() || !self.throttle.will_end());
         self.probe_at = is_probed.then(|| self.probe_at.unwrap_or_else(|| Instant::now() + PROBE_INTERVAL));
         self.probe_at
+    }
+
+    /// When to close the connection, because its open transactions may be what keeps a memory alarm raised.
+    #[inline]
+    pub(super) fn transaction_deadline(&mut self, is_costly: impl FnOnce() -> bool) -> Option<Instant> {
+        if self.reason.as_deref() == Some(LOW_ON_MEMORY) && is_costly() {
+            return Some(
+                **self.transaction_deadline.get_or_insert_with(|| Box::new(Instant::now() + TRANSACTION_TIMEOUT)),
+            );
+        }
+        self.clear_transaction_deadline();
+        None
+    }
+
+    #[inline]
+    pub(super) fn clear_transaction_deadline(&mut self) {
+        self.transaction_deadline = None;
     }
 
     pub(super) fn on_probe(&mut self) {

@@ -15,6 +15,7 @@ enum Deadline {
     Timeouts,
     Barrier,
     Token,
+    Transaction,
 }
 
 impl Connection {
@@ -90,6 +91,7 @@ impl Connection {
         consider(self.context.next_timeout_check, Deadline::Timeouts);
         consider(self.context.barrier_deadline, Deadline::Barrier);
         consider(self.token_expiry, Deadline::Token);
+        consider(self.alarm.transaction_deadline(|| self.context.has_costly_transaction()), Deadline::Transaction);
         earliest
     }
 
@@ -117,6 +119,11 @@ impl Connection {
             }
             Deadline::Timeouts => self.context.next_timeout_check.take().map(|_| Event::CheckTimeouts),
             Deadline::Barrier => self.context.barrier_deadline.take().map(|_| Event::BarrierTimeout),
+            Deadline::Transaction => {
+                self.alarm.clear_transaction_deadline();
+                let reason = "open transactions do not fit into the node's memory: retry, or commit more often";
+                Some(Event::Close(CloseReason::Forced(reason.to_owned())))
+            }
             Deadline::Token => self.is_token_expired().then_some(Event::Close(CloseReason::TokenExpired)),
         }
     }

@@ -23,14 +23,19 @@ enum Kind {
     Other,
 }
 
-/// A connection's retained bytes of each kind.
+/// What a connection retains.
 #[derive(Debug, Default)]
-pub(super) struct Totals([AtomicUsize; 3]);
+pub(super) struct Totals {
+    /// By [`Kind`].
+    bytes: [AtomicUsize; 3],
+    /// Each open transaction that exceeds the allowance has a clone.
+    transactions: Arc<()>,
+}
 
 impl Totals {
     #[inline]
     fn of(&self, kind: Kind) -> &AtomicUsize {
-        &self.0[kind as usize]
+        &self.bytes[kind as usize]
     }
 }
 
@@ -77,7 +82,7 @@ impl Retained {
             let largest = usize::try_from(ctx.settings().max_message_size).unwrap_or(usize::MAX);
             check(totals.of(self.kind).load(Relaxed), ctx.settings().memory.limit().max(largest))?;
         }
-        check(totals.0.iter().map(|total| total.load(Relaxed)).sum(), budget(ctx.settings()))
+        check(totals.bytes.iter().map(|total| total.load(Relaxed)).sum(), budget(ctx.settings()))
     }
 }
 
@@ -89,7 +94,11 @@ impl Drop for Retained {
 
 /// A transaction's part of the node's memory for open transactions. Dropping it returns the part.
 #[derive(Debug, Default)]
-pub struct Uncommitted(Option<Reservation>);
+pub struct Uncommitted {
+    pub(crate) reservation: Option<Reservation>,
+    /// See [`Totals::transactions`].
+    mark: Option<Arc<()>>,
+}
 
 impl Uncommitted {
     /// Extends the part to this many bytes. A transaction within the allowance always fits.
@@ -97,7 +106,7 @@ impl Uncommitted {
     /// # Errors
     /// The node's open transactions would exceed their limit.
     pub fn grow_to(&mut self, ctx: &Context, bytes: usize) -> Result<(), ChannelError> {
-        let before = self.0.as_ref().map_or(0, Reservation::bytes);
+        let before = self.reservation.as_ref().map_or(0, Reservation::bytes);
         if bytes <= before.max(ALLOWANCE) {
             return Ok(());
         }
@@ -106,12 +115,21 @@ impl Uncommitted {
         if pool.used() + needed - before > pool.limit() {
             return Err(ChannelError::TransactionsExceedMemory(pool.limit()));
         }
-        self.0.get_or_insert_with(|| pool.charge(0)).resize(needed);
+        self.mark.get_or_insert_with(|| Arc::clone(&ctx.retained.get_or_init(Arc::default).transactions));
+        self.reservation.get_or_insert_with(|| pool.charge(0)).resize(needed);
         Ok(())
     }
 }
 
 impl Context {
+    /// Whether the connection has one of the open transactions that together take a quarter of the node's budget or more.
+    #[cold]
+    pub(crate) fn has_costly_transaction(&self) -> bool {
+        let pool = &self.clients.input.transactions;
+        pool.used() >= pool.limit() / 4
+            && self.retained.get().is_some_and(|totals| Arc::strong_count(&totals.transactions) > 1)
+    }
+
     /// The input that the connection's channels and streams hold.
     #[inline]
     pub(crate) fn load(&self) -> Load {

@@ -119,7 +119,7 @@ fn a_slow_client_loses_its_credit() {
 fn a_client_is_stalled_only_by_its_own_fault_and_while_others_wait() {
     let pools = pools();
     let [mut holder, mut waiter] = <[Client; 2]>::default();
-    assert!(holder.read_to(&pools, 9 * MIB));
+    assert!(holder.read_to(&pools, 11 * MIB));
     holder.check_for(&pools, 3 * STALL_TIMEOUT, true).unwrap();
     assert!(!waiter.read_to(&pools, MIB));
     holder.check_for(&pools, 3 * STALL_TIMEOUT, false).unwrap();

@@ -65,6 +65,25 @@ async fn transactions_share_a_limit_and_take_nothing_from_publishers() {
     second.publish(large).unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lasting_memory_alarm_ends_only_large_transactions() {
+    let node = Node::new(Settings { memory: warren_memory::Budget::new(64 << 20), ..Settings::default() });
+    let mut large = node.client(&ONE).await;
+    let mut small = node.client(&ONE).await;
+    for (client, size) in [(&mut large, 20 << 20), (&mut small, 100)] {
+        client.channel.enable_transactions().unwrap();
+        client.publish(Publish { body: vec![0; size].into(), ..message("q", "") }).unwrap();
+    }
+    let is_closed = async |client: &mut Client| {
+        let closed = async { while !matches!(next_event(&mut client.connection).await, Event::Close(_)) {} };
+        timeout(Duration::from_secs(60), closed).await.is_ok()
+    };
+    assert!(!is_closed(&mut large).await);
+    node.broker.alarm(Some(warren_broker::operations::alarm::LOW_ON_MEMORY));
+    assert!(!is_closed(&mut small).await);
+    assert!(is_closed(&mut large).await);
+}
+
 #[tokio::test]
 async fn a_closing_channel_accounts_for_its_unconfirmed_publishes() {
     let node = Node::new(Settings::default());

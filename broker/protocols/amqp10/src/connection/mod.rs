@@ -27,6 +27,9 @@ use handshake::Opened;
 pub(crate) use order::Delays;
 use order::Order;
 
+/// No delivery is added to an output buffer of this size. Otherwise one flow could load the spooled messages of all links.
+const MAX_BUFFERED: usize = 8 << 20;
+
 /// The output of a connection, and the other state that its links share.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
@@ -35,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) head: BytesMut,
     /// Whether a delivery of this turn waits for its session's window.
     pub(crate) has_new_backlog: bool,
+    /// Whether the output buffer was full at the end of the previous turn.
+    was_full: bool,
     /// The session and the handle of the link that has each channel.
     pub(crate) links: FxHashMap<u16, (u16, u32)>,
     /// The number of links on which the client publishes.
@@ -49,6 +54,13 @@ pub(crate) struct Shared {
     pub(crate) has_deleted_queue: bool,
     /// An access token that the client has sent and that has yet to be verified.
     pub(crate) token: Option<Bytes>,
+}
+
+impl Shared {
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.frames.len() >= MAX_BUFFERED
+    }
 }
 
 /// A connection's input and output.
@@ -155,6 +167,12 @@ impl StateMachine for Client {
             self.on_frames()?;
         }
         self.send_confirms()?;
+        if self.wire.out.was_full && !self.wire.out.is_full() {
+            for session in self.sessions.values_mut() {
+                session.resume(&mut self.connection.context, &mut self.wire.out)?;
+            }
+        }
+        self.wire.out.was_full = self.wire.out.is_full();
         if std::mem::take(&mut self.wire.out.has_new_backlog) {
             let spool = self.connection.context.claim_spool();
             self.sessions.values_mut().for_each(|session| session.spool_backlog(spool));

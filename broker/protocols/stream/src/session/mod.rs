@@ -74,6 +74,8 @@ struct Work {
     request: Option<BoxFuture<Completion>>,
     publishers: BTreeMap<u8, DeclaredPublisher>,
     subscriptions: BTreeMap<u8, Subscription>,
+    /// The subscription at which a full output has interrupted a round of deliveries, or 0.
+    interrupted_at: u8,
     stores: VecDeque<BoxFuture<()>>,
 }
 
