@@ -39,11 +39,14 @@ class StalledConsumers(unittest.TestCase):
     def spooled(self) -> float:
         return float(re.findall(r"^warren_memory_spooled_bytes\S* (\S+)$", self.node.text("/metrics"), re.MULTILINE)[0])
 
+    def await_spooled(self) -> None:
+        self.cluster.until("spooled", lambda: self.spooled() > 0.7 * CONSUMERS * SIZE)
+
     def check(self, stall, receive, then=lambda: None, numbers=(0, 1)):
         """`stall` returns a client that accepts no message, and `receive` the bytes that contain its next one."""
-        stalled = self.cluster.step(self.id(), lambda: [stall(number) for number in range(CONSUMERS)])
+        stalled = self.cluster.step(self._testMethodName, lambda: [stall(number) for number in range(CONSUMERS)])
         then()
-        self.cluster.until("spooled", lambda: self.spooled() > 0.7 * CONSUMERS * SIZE)
+        self.await_spooled()
         drain(self.cluster, ["log"], range(2), SIZE, is_stream=True)
         for client in stalled[::CONSUMERS // 3]:
             for number in numbers:
@@ -104,6 +107,33 @@ class StalledConsumers(unittest.TestCase):
 
         self.check(stall, receive)
 
+    def test_one_amqp10_window_opens_for_many_links(self):
+        client = self.connect(clients.Amqp10)
+        client.wire.window = 0
+        for number in range(CONSUMERS):
+            client.subscribe("log", True, number)
+        self.await_spooled()
+        client.wire.window = 1 << 20
+        client.wire.flow()
+        complete = 0
+        while complete < 2 * CONSUMERS:
+            complete += not client.wire.receive("transfer", self.next_handle(client.wire)).more
+
+    @staticmethod
+    def next_handle(wire) -> int:
+        while not (handles := [frame.handle for frame in wire.frames if frame.kind == "transfer"]):
+            wire.read_frame()
+        return handles[0]
+
+    def test_many_stream_subscriptions_share_a_connection(self):
+        client = self.connect(clients.Stream)
+        numbers = range(min(CONSUMERS, 256))
+        for number in numbers:
+            client.wire.subscribe(number, "log", credit=0)
+        for number in numbers:
+            client.wire.send("credit", bytes([number, 0, 2]))
+        self.assertCountEqual([self.sized_frame(client)[4] for _ in range(2 * len(numbers))], [*numbers, *numbers])
+
     def test_kafka(self):
         self.check(lambda number: self.subscriber(clients.Kafka, number), self.sized_frame)
 
@@ -135,7 +165,7 @@ class StalledConsumers(unittest.TestCase):
     def check_mqtt(self, qos: int):
         def stall(number):
             client = self.connect(clients.Mqtt)
-            client.connect(f"{qos}-{number}", is_clean=True)
+            client.connect(f"{qos}-{number}", is_clean=qos == 0)
             client.send(0x82, b"\0\1\0\5%05d" % number + bytes([qos]))
             client.read(5)
             return client

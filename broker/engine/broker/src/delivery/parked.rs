@@ -257,7 +257,7 @@ impl<T: HasMessage> Parked<T> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
+    use rand::{Rng, SeedableRng};
     use warren_memory::Pool;
 
     use super::*;

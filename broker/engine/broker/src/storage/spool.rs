@@ -25,6 +25,8 @@ use crate::process::restart;
 pub const PINNED_BYTES: usize = 4 << 20;
 /// The size of a slot in the file. The file is sparse, so a partly used slot takes less space.
 const SLOT_BYTES: usize = 128 << 10;
+/// Disk space is returned for this many slots at a time, because punching a hole is slow.
+const MAX_RELEASED: usize = 256;
 /// While the file cannot be written, output may take this multiple of its pool.
 const MAX_OVERDRAFT: usize = 4;
 /// How long the file is not used after a write has failed.
@@ -48,7 +50,9 @@ struct Shared {
 struct Slots {
     /// The position after the last slot.
     end: u64,
-    free: Vec<u64>,
+    /// Unused slots that still take disk space, and those that are holes.
+    released: Vec<u64>,
+    holes: Vec<u64>,
     failed: Option<Instant>,
 }
 
@@ -139,9 +143,32 @@ impl Spool {
 
     fn allocate(&self) -> u64 {
         let mut slots = self.0.slots.lock();
-        let position = slots.free.pop().unwrap_or(slots.end);
+        let position = slots.released.pop().or_else(|| slots.holes.pop()).unwrap_or(slots.end);
         slots.end = slots.end.max(position + SLOT_BYTES as u64);
         position
+    }
+
+    fn release(&self, position: u64) {
+        const SLOT: u64 = SLOT_BYTES as u64;
+        let Some(file) = self.0.file.get() else { return };
+        let slots = &mut *self.0.slots.lock();
+        slots.released.push(position);
+        let is_empty = (slots.released.len() + slots.holes.len()) as u64 == slots.end / SLOT;
+        if is_empty && file.set_len(0).is_ok() {
+            *slots = Slots { failed: slots.failed, ..Slots::default() };
+        } else if slots.released.len() >= MAX_RELEASED {
+            slots.released.sort_unstable();
+            for run in slots.released.chunk_by(|slot, next| slot + SLOT == *next) {
+                // A file system without holes gets its space back when the file is empty.
+                let _ = fallocate(
+                    file,
+                    FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                    run[0],
+                    run.len() as u64 * SLOT,
+                );
+            }
+            slots.holes.extend(slots.released.drain(..).rev());
+        }
     }
 
     fn file(&self) -> io::Result<&File> {
@@ -184,17 +211,8 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let shared = &self.spool.0;
-        let Some(file) = shared.file.get() else { return };
-        // A file system without holes gets its space back when the file is empty.
-        let _ =
-            fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, self.position, SLOT_BYTES as u64);
-        shared.bytes_on_disk.fetch_sub(self.len as u64, Relaxed);
-        let mut slots = shared.slots.lock();
-        slots.free.push(self.position);
-        if slots.free.len() as u64 == slots.end / SLOT_BYTES as u64 && file.set_len(0).is_ok() {
-            *slots = Slots { failed: slots.failed, ..Slots::default() };
-        }
+        self.spool.0.bytes_on_disk.fetch_sub(self.len as u64, Relaxed);
+        self.spool.release(self.position);
     }
 }
 
@@ -307,6 +325,16 @@ mod tests {
         assert_eq!(spool.pool().used(), 0);
         assert_eq!(spool.bytes_on_disk(), 0);
         assert_eq!(spool.file().unwrap().metadata().unwrap().len(), 0);
+    }
+
+    #[test]
+    fn holes_spare_the_slots_in_use() {
+        let spool = Spool::default();
+        let mut slots: Vec<_> = (0..2 * MAX_RELEASED).map(|_| spool.write(b"intact").unwrap()).collect();
+        slots.retain(|slot| slot.position % 3 == 0);
+        assert_eq!(spool.0.slots.lock().holes.len(), MAX_RELEASED);
+        slots.extend((0..2 * MAX_RELEASED).map(|_| spool.write(b"later").unwrap()));
+        assert!(slots.iter().all(|slot| slot.read().is_ok()));
     }
 
     #[test]

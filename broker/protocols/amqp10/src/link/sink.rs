@@ -107,7 +107,9 @@ impl Sink for Encoder<'_> {
 
     #[inline]
     fn is_ready(&self) -> bool {
-        self.transport.is_ready() && self.consumer.as_ref().is_none_or(|consumer| consumer.fault.is_none())
+        self.transport.is_ready()
+            && !self.shared.is_full()
+            && self.consumer.as_ref().is_none_or(|consumer| consumer.fault.is_none())
     }
 
     fn drained(&mut self) {

@@ -139,7 +139,20 @@ impl Session {
             None if flow.echo => self.transport.flow(&mut shared.frames, None),
             None => {}
         }
-        if was_ready || !self.transport.is_ready() {
+        if was_ready { Ok(()) } else { self.resume_links(ctx, shared) }
+    }
+
+    /// Continues the deliveries that a full output has held back. Only a fault that closes the connection is returned.
+    pub(crate) fn resume(&mut self, ctx: &mut Context, shared: &mut Shared) -> Result<(), Fault> {
+        if self.ending.is_some() {
+            return Ok(());
+        }
+        let result = self.resume_links(ctx, shared);
+        self.conclude(ctx, shared, result)
+    }
+
+    fn resume_links(&mut self, ctx: &mut Context, shared: &mut Shared) -> Result<(), Fault> {
+        if !self.transport.is_ready() {
             return Ok(());
         }
         // The link that has waited longest uses the window first, so that a busy link cannot starve the others.

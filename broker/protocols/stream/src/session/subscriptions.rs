@@ -249,7 +249,14 @@ impl Session {
         // A full output would pause the input, and with it the client's requests.
         let budget = (context.settings().output_budget / 2).saturating_sub(self.connection.spooled());
         while std::mem::take(&mut has_more) && out.len() < budget {
-            for (id, subscription) in self.work.subscriptions.iter_mut().filter(|(_, it)| it.report.credit > 0) {
+            let first = std::mem::take(&mut self.work.interrupted_at);
+            has_more = first > 0;
+            for (id, subscription) in self.work.subscriptions.range_mut(first..).filter(|(_, it)| it.report.credit > 0)
+            {
+                if out.len() >= budget {
+                    self.work.interrupted_at = *id;
+                    break;
+                }
                 let committed = self.wants_committed.then_some(subscription.committed);
                 let skipped =
                     |offset, error| subscription.stream.report_skipped(offset, "a stream subscription", error);
