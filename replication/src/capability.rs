@@ -129,6 +129,8 @@ capabilities! {
         Depositions "A deposed leader leaves the in-sync set.",
         LeaderHomes "The catalog records the nodes that leaders were displaced from.",
         ReturnsFirst "Quorum queues of RabbitMQ 4.3 note the order of their returned messages.",
+        BucketHandshakes "Processes confirm to each other that they use the same bucket.",
+        MessageIndexes "Objects index their messages, and queues with TTLs, priorities, groups or byte limits offload.",
         VirtualBroker "A Kafka broker ID that every node serves, for Kafka Connect.",
     }
 }

@@ -3,6 +3,7 @@
 The disks are in memory, and the bucket is in the temporary directory.
 
     capacity.py --backlog-mb 10000 --disk-mb 1000 --memory-mib 300
+    capacity.py --ranked --disk-mb 300 --memory-mib 400
 """
 
 import argparse
@@ -11,13 +12,14 @@ import re
 import shutil
 import time
 
-from tests.archive import backlogs
-from tests.archive.load import MB, backlog
+from tests.archive import backlogs, load, ranked
+from tests.archive.load import MB
 from tests.archive.s3 import S3
 from tests.support.cluster import LONG_LEASE, TIMEOUT, Cluster, Node, eventually, in_sync, skipped
 from tests.support.disks import has_mount_namespaces, on_small_disks
 
 PREFIX, QUEUE = "backlog", "backlog-0"
+MAX_FIRST_DELIVERY_SECONDS = 5
 
 
 def peak_mib(node: Node) -> int:
@@ -33,6 +35,25 @@ def erase(disk: pathlib.Path) -> None:
             path.unlink()
 
 
+def time_first_delivery(client: Node, leader: Node, size: int) -> float:
+    """The seconds from the election of a successor of the leader, which was just killed, to the first delivery."""
+    killed = elected = time.monotonic()
+
+    def is_elected() -> bool:
+        nonlocal elected
+        asked = time.monotonic()
+        if client.queue(QUEUE)["leader"] not in (leader.name, None):
+            return True
+        elected = asked
+        return False
+
+    eventually("another leader", is_elected)
+    ranked.peek(client, QUEUE, size)
+    delivered = time.monotonic()
+    print(f"first delivery {delivered - killed:.1f} s after the kill, and at most {delivered - elected:.1f} s after the election", flush=True)
+    return delivered - elected
+
+
 def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Namespace) -> None:
     began, peaks = time.monotonic(), []
 
@@ -41,8 +62,7 @@ def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Nam
         used = [shutil.disk_usage(disk).used // MB for disk in disks.values()]
         print(f"{time.monotonic() - began:5.0f} s  {step:<16} peak memory {memory} MiB, disks {used} MB", flush=True)
 
-    def lose(node: Node) -> None:
-        node.kill()
+    def await_loss(node: Node) -> None:
         eventually(f"running without {node.name}", in_sync(client, QUEUE, 2))
 
     def restart(node: Node) -> None:
@@ -51,17 +71,21 @@ def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Nam
 
     local_bytes, count = options.disk_mb * MB // 10, options.backlog_mb * MB // options.size
     backlogs.set_policy(cluster.nodes[0], PREFIX, local_bytes)
-    cluster.nodes[0].declare(QUEUE)
+    cluster.nodes[0].declare(QUEUE, ranked.ARGUMENTS if options.ranked else None)
     leader = cluster.leader_of(QUEUE)
     client, replaced = cluster.others(leader)
+    backlog = ranked.backlog if options.ranked else load.backlog
     with backlog(client, PREFIX, count, options.size) as drain:
         backlogs.await_offloaded(client, QUEUE, count * options.size - 2 * local_bytes, 5 * TIMEOUT)
         report("offloaded")
         assert cluster.leader_of(QUEUE) is leader, "the leader has changed while the queue was filled"
-        lose(leader)
+        leader.kill()
+        first_delivery = time_first_delivery(client, leader, options.size) if options.ranked else 0
+        await_loss(leader)
         restart(leader)
         report("leader killed")
-        lose(replaced)
+        replaced.kill()
+        await_loss(replaced)
         erase(disks[replaced])
         restart(replaced)
         report("disk replaced")
@@ -69,16 +93,19 @@ def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Nam
         report("drained")
     print(f"{count:,} messages of {options.size:,} bytes arrived in order, at {options.backlog_mb / seconds:.0f} MB/s")
     assert not backlogs.incidents(client), backlogs.incidents(client)
+    assert first_delivery <= MAX_FIRST_DELIVERY_SECONDS, f"the new leader has delivered after {first_delivery:.1f} s"
     assert max(peaks) <= options.memory_mib, f"a node has used {max(peaks)} MiB"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--backlog-mb", type=int, default=10_000)
+    parser.add_argument("--ranked", action="store_true", help="use a TTL, priorities and groups, and time the first delivery")
+    parser.add_argument("--backlog-mb", type=int, help="ten times the disk by default")
     parser.add_argument("--disk-mb", type=int, default=1_000, help="per node")
     parser.add_argument("--memory-mib", type=int, default=300, help="the limit for each node's peak resident memory")
     parser.add_argument("--size", type=int, default=10_000, help="of a message, in bytes")
     options = parser.parse_args()
+    options.backlog_mb = options.backlog_mb or 10 * options.disk_mb
     if not has_mount_namespaces():
         skipped("archive/capacity.py", "this system has no mount namespaces")
         return

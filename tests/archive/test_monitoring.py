@@ -6,6 +6,8 @@ import re
 import subprocess
 import unittest
 
+import pika
+
 from tests.archive.s3 import S3, SECRET_KEY
 from tests.support.cluster import WARREN, Cluster, Node, eventually, response_to
 
@@ -51,23 +53,30 @@ class WithBucket(unittest.TestCase):
 
     def test_queues_report_where_their_messages_are(self):
         node = self.node
-        self.fill("kept.ranked", {"x-max-priority": 3})
+        self.fill("kept.unique", {"x-message-deduplication": True})
         self.fill("kept.plain")
         node.declare("other")
         eventually("offloaded", lambda: archive(node, "kept.plain")["offloaded_bytes"] > 1 << 20)
-        eventually("uploaded", lambda: archive(node, "kept.ranked")["unarchived_bytes"] == 0)
-        ranked = archive(node, "kept.ranked")
-        self.assertEqual((ranked["offloaded_bytes"], ranked["kept_local_by"]), (0, "x-max-priority"))
-        self.assertGreater(ranked["local_bytes"], 1 << 20)
+        eventually("uploaded", lambda: archive(node, "kept.unique")["unarchived_bytes"] == 0)
+        unique = archive(node, "kept.unique")
+        self.assertEqual((unique["offloaded_bytes"], unique["kept_local_by"]), (0, "deduplication without x-cache-ttl"))
+        self.assertGreater(unique["local_bytes"], 1 << 20)
         self.assertEqual(archive(node, "other"), {})
         self.assertGreater(metrics(node)["offloaded_bytes"], 1 << 20)
-        self.assertIn("because of x-max-priority", node.warren("policy", "explain", "kept.ranked"))
+        self.assertIn("because of deduplication", node.warren("policy", "explain", "kept.unique"))
         self.assertIn("about 65536 bytes", node.warren("policy", "explain", "kept.plain"))
         self.assertEqual(node.get("/api/definitions")["policies"][0]["definition"], {"archive": True, "local-bytes": 65536})
 
-    def test_a_quorum_queue_of_rabbitmq_4_3_is_explained_as_local(self):
-        self.node.declare("kept.quorum", {"x-queue-type": "quorum"})
-        self.assertIn("because of the priorities of quorum queues in RabbitMQ 4.3", self.node.warren("policy", "explain", "kept.quorum"))
+    def test_a_quorum_queue_of_rabbitmq_4_3_offloads(self):
+        self.fill("kept.quorum", {"x-queue-type": "quorum"})
+        eventually("offloaded", lambda: archive(self.node, "kept.quorum")["offloaded_bytes"] > 1 << 20)
+
+    def test_a_message_that_stops_the_offloading_is_reported(self):
+        self.node.declare("kept.pinned")
+        self.node.publish("", "kept.pinned", [b"first"], pika.BasicProperties(headers={"x-notify": "amq.fanout"}), confirm=True)
+        self.fill("kept.pinned")
+        eventually("reported", lambda: "x-notify" in archive(self.node, "kept.pinned").get("kept_local_by", ""))
+        self.assertIn("x-notify", self.node.warren("queues", "explain", "kept.pinned"))
 
     def test_the_metrics_of_the_alerts_and_the_dashboard_exist(self):
         self.fill("kept.measured")

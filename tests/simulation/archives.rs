@@ -10,11 +10,31 @@ const SEEDS: u64 = 100;
 /// Clients notice offloading only as latency, and the cluster recovers while the bucket is down.
 #[test]
 fn the_promises_hold_with_a_faulty_bucket() {
-    let names = ["runs", "uploads", "queue reads", "stream reads", "failed reads", "deleted entries", "installs"];
+    let names = [
+        "runs",
+        "uploads",
+        "queue reads",
+        "stream reads",
+        "failed reads",
+        "index reads",
+        "failed index reads",
+        "deleted entries",
+        "installs",
+    ];
     let totals = names.map(|_| AtomicU64::new(0));
     let failures = Seeds::from_environment(SEEDS).run(|seed| {
         let it = play(&archived(seed)).map_err(|violation| format!("seed {seed}, {violation}"))?.counts.archive;
-        let counts = [1, it.uploads, it.queue_reads, it.stream_reads, it.failed_reads, it.deleted, it.installs];
+        let counts = [
+            1,
+            it.uploads,
+            it.queue_reads,
+            it.stream_reads,
+            it.failed_reads,
+            it.index_reads,
+            it.failed_index_reads,
+            it.deleted,
+            it.installs,
+        ];
         for (total, count) in totals.iter().zip(counts) {
             total.fetch_add(count, Ordering::Relaxed);
         }

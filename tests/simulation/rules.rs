@@ -75,8 +75,7 @@ pub(crate) fn group(rules: &Rules, message: &Message) -> Option<i64> {
 /// Random properties of a message for a queue with these rules.
 pub(crate) fn properties(rules: &Rules, rng: &mut Rng) -> Bytes {
     let mut properties = PropertiesBuilder::default();
-    // A message with its own TTL keeps all later entries local.
-    if rng.percent(5) && rules.kind != Kind::Delayed && (rules.local_bytes().is_none() || rng.percent(10)) {
+    if rng.percent(5) && rules.kind != Kind::Delayed {
         properties.expiration = Some(Bytes::from(rng.between(0, 500).to_string()));
     }
     if rules.priorities.max_strict() > 0 && rng.percent(80) {

@@ -34,7 +34,10 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool)
     let common = Rules {
         standby: standby::is_passive(state),
         cluster_version: state.rules_version(),
-        archive: archiving.map(|archiving| ArchiveRules { local_bytes: archiving.local_bytes }),
+        archive: archiving.map(|archiving| ArchiveRules {
+            local_bytes: archiving.local_bytes,
+            is_indexed: state.supports(Capability::MessageIndexes),
+        }),
         ..Rules::default()
     };
     if queue.is_mqtt_state_stream() {

@@ -2,35 +2,28 @@
 
 use std::fmt;
 
-use warren_policy::{Archiving, Limits, QueueType};
+use warren_policy::{Archiving, QueueType};
 use warren_replication::types::QueueId;
 
 use super::policies::Policies;
-use super::value::{Arguments, Value};
-use super::{Capability, Queue, State, queue_type, streams};
+use super::value::Value;
+use super::{Capability, Queue, State, streams};
 
-/// A feature that keeps all messages of an archived queue on local disks. Most of them make a new leader read the whole
-/// backlog before it delivers, and a failover must not depend on the bucket.
+/// The reason why an archived queue keeps messages on local disks in spite of `local-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptLocal {
     /// The hidden queue of an exchange.
     Internal,
     /// Key compaction rewrites the log, but objects are immutable.
     Compaction,
-    /// `x-max-priority`.
-    Priorities,
-    /// A quorum queue with the semantics of RabbitMQ 4.3, which always has strict priorities.
-    QuorumPriorities,
-    /// A TTL for all messages of the queue.
-    MessageTtl,
-    /// A queue's length limit in bytes.
-    MaxLengthBytes,
-    /// Message groups, which partitions enable by default.
-    MessageGroups,
-    /// Deduplication keys that leave with their messages.
+    /// Deduplication keys that leave with their messages. A new leader needs all of them for its first confirm.
     Deduplication,
     /// Prepared messages, which the broker's own consumer holds.
     Prepared,
+    /// The queue or one of its messages needs [`Capability::MessageIndexes`].
+    Upgrade,
+    /// A message that a purge must recognize without the bucket. Only the queue's leader knows about it.
+    PinnedMessage,
 }
 
 impl fmt::Display for KeptLocal {
@@ -38,41 +31,16 @@ impl fmt::Display for KeptLocal {
         f.write_str(match self {
             Self::Internal => "its internal use",
             Self::Compaction => "key compaction",
-            Self::Priorities => "x-max-priority",
-            Self::QuorumPriorities => "the priorities of quorum queues in RabbitMQ 4.3",
-            Self::MessageTtl => "message-ttl",
-            Self::MaxLengthBytes => "max-length-bytes",
-            Self::MessageGroups => "message groups",
             Self::Deduplication => "deduplication without x-cache-ttl",
             Self::Prepared => "prepared messages",
+            Self::Upgrade => "the unfinished upgrade from release 0.5.0",
+            Self::PinnedMessage => "a queued message with a delivery time or x-notify",
         })
     }
 }
 
-impl KeptLocal {
-    fn by_arguments(arguments: &Arguments) -> Option<Self> {
-        let number = |key: &str| arguments.get(key).and_then(Value::as_integer).filter(|number| *number >= 0);
-        let deduplicates = matches!(arguments.get("x-message-deduplication"), Some(Value::Bool(true)));
-        match queue_type(arguments) {
-            QueueType::Stream => streams::is_compacted(arguments).then_some(Self::Compaction),
-            QueueType::Classic if number("x-max-priority") > Some(0) => Some(Self::Priorities),
-            _ if number("x-message-ttl").is_some() => Some(Self::MessageTtl),
-            _ if number("x-max-length-bytes").is_some() => Some(Self::MaxLengthBytes),
-            _ => (deduplicates && number("x-cache-ttl").is_none()).then_some(Self::Deduplication),
-        }
-    }
-
-    /// The first such feature among the settings that policies give a queue.
-    #[must_use]
-    pub fn by_settings(kind: QueueType, limits: &Limits, has_groups: bool, is_prepared: bool) -> Option<Self> {
-        let features = [
-            (limits.message_ttl.is_some(), Self::MessageTtl),
-            (limits.max_length_bytes.is_some(), Self::MaxLengthBytes),
-            (has_groups, Self::MessageGroups),
-            (is_prepared, Self::Prepared),
-        ];
-        features.into_iter().find_map(|(is_used, feature)| (is_used && kind != QueueType::Stream).then_some(feature))
-    }
+fn number(queue: &Queue, argument: &str) -> Option<u64> {
+    queue.arguments.get(argument)?.as_integer()?.try_into().ok()
 }
 
 impl Policies {
@@ -112,10 +80,36 @@ impl State {
         if queue.hidden_queue_of.is_some() {
             return Some(KeptLocal::Internal);
         }
+        if queue.kind() == QueueType::Stream {
+            return streams::is_compacted(&queue.arguments).then_some(KeptLocal::Compaction);
+        }
         let policy = self.policies.matching(&queue.vhost, &queue.name, queue.kind()).next();
-        let is_prepared = policy.is_some_and(|policy| policy.prepared.is_some());
-        KeptLocal::by_settings(queue.kind(), &queue.plan.limits, self.message_groups(id).is_some(), is_prepared)
-            .or_else(|| KeptLocal::by_arguments(&queue.arguments))
-            .or_else(|| self.is_quorum_queue_of_4_3(queue).then_some(KeptLocal::QuorumPriorities))
+        if policy.is_some_and(|policy| policy.prepared.is_some()) {
+            return Some(KeptLocal::Prepared);
+        }
+        let deduplicates = matches!(queue.arguments.get("x-message-deduplication"), Some(Value::Bool(true)));
+        if deduplicates && number(queue, "x-cache-ttl").is_none() {
+            return Some(KeptLocal::Deduplication);
+        }
+        let awaits_upgrade = !self.supports(Capability::MessageIndexes) && self.needs_message_index(id, queue);
+        awaits_upgrade.then_some(KeptLocal::Upgrade)
+    }
+
+    /// The reason to report if a leader has stopped offloading at one of its messages.
+    #[must_use]
+    pub const fn kept_local_by_message(&self) -> KeptLocal {
+        if self.supports(Capability::MessageIndexes) { KeptLocal::PinnedMessage } else { KeptLocal::Upgrade }
+    }
+
+    /// Whether a new leader examines every message.
+    fn needs_message_index(&self, id: QueueId, queue: &Queue) -> bool {
+        let limits = &queue.plan.limits;
+        limits.message_ttl.is_some()
+            || limits.max_length_bytes.is_some()
+            || number(queue, "x-message-ttl").is_some()
+            || number(queue, "x-max-length-bytes").is_some()
+            || queue.kind() == QueueType::Classic && number(queue, "x-max-priority") > Some(0)
+            || self.message_groups(id).is_some()
+            || self.is_quorum_queue_of_4_3(queue)
     }
 }

@@ -90,6 +90,7 @@ impl State {
             }
             let records_keys = !self.supports(Capability::PolicyMatching) && Capability::PolicyMatching.is_in(to);
             let gains_spares = !self.supports(Capability::SpareCopies) && Capability::SpareCopies.is_in(to);
+            let gains_indexes = !self.supports(Capability::MessageIndexes) && Capability::MessageIndexes.is_in(to);
             let followed_4_3 = self.follows_4_3();
             self.version = to;
             self.report_semantics(followed_4_3, changes);
@@ -110,7 +111,12 @@ impl State {
             // The routes and rules of delayed-message exchanges depend on the version, and the storage format concerns all queues.
             changes.push(Change::Policies);
             let reorders_returns = records_keys && self.follows_4_3();
-            let is_affected = |queue: &Queue| changes_format || reorders_returns || queue.hidden_queue_of.is_some();
+            let is_affected = |queue: &Queue| {
+                changes_format
+                    || reorders_returns
+                    || queue.hidden_queue_of.is_some()
+                    || gains_indexes && self.policies.archiving(queue).is_some()
+            };
             let affected = self.queues.iter().filter(|(_, queue)| is_affected(queue));
             changes.extend(affected.map(|(queue, _)| Change::Queue(*queue)));
             // The new version may have other rules for planning queues.

@@ -1,18 +1,23 @@
 //! The bucket that holds the archives of queues (§7): an S3-compatible service or a directory.
 //!
-//! - `open.rs`, `credentials.rs`, `http.rs` and `directory.rs`: access to each kind of bucket
+//! - `open.rs`, `credentials.rs`, `container.rs`, `http.rs` and `directory.rs`: access to each kind of bucket
 //! - `requests.rs` and `body.rs`: untyped objects, with timeouts and verified writes
+//! - `probe.rs`: the test of the permissions
 //! - `keys.rs`, `object.rs` and `queues.rs`: the entries and checkpoints of queues
 //! - `reader.rs` and `cache.rs`: range reads with read-ahead
+//! - `message_index.rs`: reads of the message indexes at the ends of objects
 
 mod body;
 mod cache;
+mod container;
 mod credentials;
 mod directory;
 mod http;
 pub mod keys;
+mod message_index;
 mod object;
 mod open;
+mod probe;
 mod queues;
 mod reader;
 mod requests;
@@ -31,6 +36,7 @@ use warren_memory::Pool;
 pub use keys::{CheckpointKey, EntriesKey};
 pub use object::{Object, ObjectBuilder};
 pub use open::BucketSettings;
+pub use probe::ProbeError;
 pub use requests::Listed;
 
 /// A handle of a bucket. Its clones share connections, the cache and the counters.

@@ -2,9 +2,10 @@
 //!
 //! | Part | Contents |
 //! | --- | --- |
-//! | Header | `WARRENA1`; the cluster, nonce, queue and first index (8 bytes each); the block table |
+//! | Header | `WARRENA1`; the cluster, nonce, queue and first index (8 bytes each); the block table; the length and CRC-32C of the message index, if any (4 bytes each) |
 //! | Row of the block table | The block's number of entries, length and CRC-32C (4 bytes each) |
 //! | Block | Unchanged entries, each after its length (4 bytes) |
+//! | Message index | Optional, after the last block (§7.7). Release 0.5.0 ignores it, and the end of the header |
 //!
 //! The key has the header's length and checksum, so a range read can be verified up to the key.
 
@@ -130,8 +131,21 @@ impl ObjectBuilder {
 
     /// The object, or `None` if it has no entries.
     #[must_use]
-    pub fn finish(mut self) -> Option<Object> {
+    pub fn finish(self) -> Option<Object> {
+        self.finish_with_index(None)
+    }
+
+    /// Like [`Self::finish`], and appends the message index of the entries.
+    #[must_use]
+    pub fn finish_with_index(mut self, index: Option<Bytes>) -> Option<Object> {
         self.end_block();
+        if let Some(index) = index
+            && let Ok(length) = u32::try_from(index.len())
+        {
+            self.header.put_u32_le(length);
+            self.header.put_u32_le(crc32c(&index));
+            self.object.parts.push(index);
+        }
         let Self { mut object, header, .. } = self;
         (object.key.header_len, object.key.checksum) = (header.len() as u64, crc32c(&header));
         object.parts.insert(0, header.into());
@@ -168,6 +182,15 @@ impl Block {
             blocks.push(Self { entries, bytes, checksum: row.get_u32_le() });
         }
         (index.before() == key.last).then_some(blocks)
+    }
+
+    /// The place of the message index, which covers all entries; `None` if the header has none or is damaged.
+    pub(crate) fn message_index(key: &EntriesKey, header: &[u8]) -> Option<Self> {
+        let start = Self::table(key, header)?.last()?.bytes.end;
+        let mut rest = header.get(identity(key).len()..)?.as_chunks::<ROW_BYTES>().1;
+        let length = rest.try_get_u32_le().ok().filter(|length| *length > 0)?;
+        let checksum = rest.try_get_u32_le().ok()?;
+        Some(Self { entries: key.first..key.last.next(), bytes: start..start.checked_add(length.into())?, checksum })
     }
 
     pub(crate) fn size(&self) -> u64 {

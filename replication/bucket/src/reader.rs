@@ -13,7 +13,7 @@ use warren_replication::types::{Index, QueueId};
 use crate::cache::{self, Cache, Chunk, Log};
 use crate::object::{Block, take_entry};
 use crate::requests::PAGE;
-use crate::{Bucket, BucketError, EntriesKey, blocking, keys};
+use crate::{Bucket, BucketError, EntriesKey, blocking, keys, message_index};
 
 /// The number of chunks of the largest size that fit into the cache.
 const CACHED_CHUNKS: u64 = 6;
@@ -31,6 +31,7 @@ pub(crate) struct Reader {
     max_chunk_bytes: u64,
     max_fetching_bytes: u32,
     fetching: Semaphore,
+    pub(crate) index_requests: Semaphore,
 }
 
 impl Reader {
@@ -46,6 +47,7 @@ impl Reader {
             max_chunk_bytes: cache_bytes / CACHED_CHUNKS,
             max_fetching_bytes,
             fetching: Semaphore::new(max_fetching_bytes as usize),
+            index_requests: Semaphore::new(message_index::MAX_REQUESTS),
         }
     }
 }
@@ -168,17 +170,22 @@ impl Bucket {
         }
     }
 
-    /// Finds the object with `first`, and selects about `bytes` of it.
-    async fn plan(&self, log: Log, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
+    /// Finds the object with an entry.
+    pub(crate) async fn key_of(&self, log: Log, entry: Index) -> Result<EntriesKey, BucketError> {
         let cache = &self.0.reader.cache;
-        let mut key = cache.lock().key(log, first);
-        if key.is_none() {
-            let keys = self.objects(log.0, log.1, first, PAGE).await?;
-            cache.lock().add_keys(&keys);
-            key = keys.into_iter().find(|key| key.first <= first);
+        if let Some(key) = cache.lock().key(log, entry) {
+            return Ok(key);
         }
-        let preceding = cache.lock().chunk(log, first.before()).map_or(0, |it| it.preceding + it.size());
-        Ok(Chunk { preceding, ..self.chunk_of(key.ok_or_else(|| missing(log, first))?, first, bytes).await? })
+        let keys = self.objects(log.0, log.1, entry, PAGE).await?;
+        cache.lock().add_keys(&keys);
+        keys.into_iter().find(|key| key.first <= entry).ok_or_else(|| missing(log, entry))
+    }
+
+    /// Selects about `bytes` of the object with `first`.
+    async fn plan(&self, log: Log, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
+        let key = self.key_of(log, first).await?;
+        let preceding = self.0.reader.cache.lock().chunk(log, first.before()).map_or(0, |it| it.preceding + it.size());
+        Ok(Chunk { preceding, ..self.chunk_of(key, first, bytes).await? })
     }
 
     async fn chunk_of(&self, key: EntriesKey, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
@@ -204,14 +211,18 @@ impl Bucket {
         if let Some(table) = self.0.reader.cache.lock().table(&key) {
             return Ok(table);
         }
-        let damaged = || BucketError::Damaged(format!("the header of {key}"));
-        if !(1..=MAX_HEADER_BYTES).contains(&key.header_len) {
-            return Err(damaged());
-        }
-        let header = self.get_parts(&key.to_string(), 0, &[key.header_len]).await?.pop().ok_or_else(damaged)?;
-        let table: Arc<[Block]> = Block::table(&key, &header).ok_or_else(damaged)?.into();
+        let header = self.header(&key).await?;
+        let table: Arc<[Block]> = Block::table(&key, &header).ok_or_else(|| damaged_header(&key))?.into();
         self.0.reader.cache.lock().add_table(key, Arc::clone(&table));
         Ok(table)
+    }
+
+    /// Reads a header without verifying it.
+    pub(crate) async fn header(&self, key: &EntriesKey) -> Result<Bytes, BucketError> {
+        if !(1..=MAX_HEADER_BYTES).contains(&key.header_len) {
+            return Err(damaged_header(key));
+        }
+        self.get_parts(&key.to_string(), 0, &[key.header_len]).await?.pop().ok_or_else(|| damaged_header(key))
     }
 
     /// The intact blocks at the start of a chunk. Concurrent callers share one request.
@@ -265,4 +276,8 @@ fn missing((queue, writer): Log, index: Index) -> BucketError {
 
 fn damaged(key: &EntriesKey, index: Index) -> BucketError {
     BucketError::Damaged(format!("entry {index} in {key}"))
+}
+
+fn damaged_header(key: &EntriesKey) -> BucketError {
+    BucketError::Damaged(format!("the header of {key}"))
 }

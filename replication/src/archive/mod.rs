@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::notes::Note;
 use crate::record::{Entry, Record};
-use crate::types::{Index, Position};
+use crate::types::{Index, Offset, Position};
 
 pub use replay::Replay;
 
@@ -81,6 +81,23 @@ pub struct Archive {
     /// The last entry that a restore would miss. An upload is due while it is after `end`.
     pub changed: Index,
     local: Vec<LocalPart>,
+}
+
+/// The archived entries that stay on each replica's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalLimit {
+    /// The size of the newest ones.
+    pub bytes: u64,
+    /// This message stays too, and so do all later ones.
+    pub pinned: Option<Offset>,
+}
+
+impl LocalLimit {
+    /// A limit that depends only on the size.
+    #[must_use]
+    pub const fn of(bytes: u64) -> Self {
+        Self { bytes, pinned: None }
+    }
 }
 
 /// A change of an archive, which the leader's node proposes.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Replica;
-use crate::archive::{Archive, ArchivedCheckpoint, Change, Run};
+use crate::archive::{Archive, ArchivedCheckpoint, Change, LocalLimit, Run};
 use crate::checkpoint;
 use crate::mutation::{self, Mutation};
 use crate::notes::Note;
@@ -75,14 +75,13 @@ impl Replica {
 
     /// Whether [`Change::Offload`] would have an effect under this limit on local bytes.
     #[must_use]
-    pub fn can_offload(&self, local_bytes: u64) -> bool {
-        self.archive().is_some_and(|archive| archive.offload_point(local_bytes, self.offloadable()).is_some())
+    pub fn can_offload(&self, limit: LocalLimit) -> bool {
+        self.archive().is_some_and(|archive| self.offload_point(archive, limit).is_some())
     }
 
-    /// A new leader reads all special messages before it serves clients (§4.7), so they stay local.
-    fn offloadable(&self) -> Range<Index> {
-        let special = self.queue_state().expiring().first().filter(|_| !self.state.is_stream);
-        self.base().index.next()..special.map_or(Index(u64::MAX), |offset| self.locate(Offset(offset)))
+    fn offload_point(&self, archive: &Archive, limit: LocalLimit) -> Option<Index> {
+        let end = limit.pinned.map_or(Index(u64::MAX), |offset| self.locate(offset));
+        archive.offload_point(limit.bytes, self.base().index.next()..end)
     }
 
     /// Whether this process leads, and has committed everything that earlier leaders have recorded about the archive.
@@ -104,12 +103,12 @@ impl Replica {
         self.may_archive().then(|| (taken, checkpoint::encode(self.state.queue, log, state)))
     }
 
-    /// Proposes a change of the archive, and offloads the archived entries beyond `local_bytes`. A change that does not
+    /// Proposes a change of the archive, and offloads the archived entries beyond `limit`. A change that does not
     /// fit the committed archive is ignored, and so is one that follows an uncommitted change. The caller therefore
     /// acts only on what [`Self::archive`] shows.
-    pub fn change_archive(&mut self, clock: Clock, change: &Change, local_bytes: Option<u64>, out: &mut Vec<Action>) {
+    pub fn change_archive(&mut self, clock: Clock, change: &Change, limit: Option<LocalLimit>, out: &mut Vec<Action>) {
         let Some(mut archive) = self.changed_archive(change).filter(|_| self.may_archive()) else { return };
-        let offloaded = local_bytes.and_then(|max_bytes| archive.offload_point(max_bytes, self.offloadable()));
+        let offloaded = limit.and_then(|limit| self.offload_point(&archive, limit));
         archive.offloaded = archive.offloaded.max(offloaded.unwrap_or_default());
         archive.forget_local(archive.offloaded.max(self.base().index));
         archive.version += 1;

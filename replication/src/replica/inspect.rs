@@ -212,11 +212,7 @@ impl Replica {
     /// The index of an entry in the log, at or before the one that holds the offset.
     #[must_use]
     pub fn locate(&self, offset: Offset) -> Index {
-        let offloaded = self.offloaded();
-        // A queue's special messages are never offloaded, but this replica's nearest mark may be (§7.3).
-        let is_local =
-            offloaded.is_empty() || !self.state.is_stream && self.queue_state().expiring().contains(offset.0);
-        self.state.log.locate(offset).max(if is_local { offloaded.end } else { offloaded.start })
+        self.state.log.locate(offset).max(self.offloaded().start)
     }
 
     /// The size of the log in bytes, without regard to compaction.

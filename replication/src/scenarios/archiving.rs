@@ -1,7 +1,7 @@
 //! Archives: the changes that a leader accepts, the entries that replicas keep, and rebuilds after offloading (§7).
 
 use super::*;
-use crate::archive::{Change, WriterId};
+use crate::archive::{Change, LocalLimit, WriterId};
 use crate::checkpoint;
 
 /// A sole leader whose entries 2 to 5 hold the offsets 0 to 3.
@@ -31,7 +31,7 @@ fn uploaded(first: u64, last: Position) -> Change {
 /// Proposes a change and commits it. Returns the actions of the commit.
 fn change(leader: &mut Harness, change: &Change, local_bytes: Option<u64>) -> Vec<Action> {
     let before = leader.replica.local_base();
-    leader.collect(|replica, now, out| replica.change_archive(now, change, local_bytes, out));
+    leader.collect(|replica, now, out| replica.change_archive(now, change, local_bytes.map(LocalLimit::of), out));
     leader.seal();
     leader.pass(10_000);
     assert_eq!(leader.replica.local_base(), before, "the note is not committed yet");
@@ -85,7 +85,7 @@ fn a_rewind_keeps_the_local_entries_until_they_are_uploaded_again() {
     let mut leader = archiving();
     change(&mut leader, &uploaded(1, at(1, 3)), Some(0));
     change(&mut leader, &uploaded(4, at(1, 6)), None);
-    assert!(leader.replica.can_offload(0) && !leader.replica.has_unarchived_changes());
+    assert!(leader.replica.can_offload(LocalLimit::of(0)) && !leader.replica.has_unarchived_changes());
     change(&mut leader, &Change::Rewind, Some(0));
     change(&mut leader, &Change::Offload, Some(0));
     assert_eq!((leader.replica.offloaded(), leader.replica.unarchived().start), (Index(2)..Index(4), Index(4)));

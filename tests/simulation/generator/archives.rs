@@ -12,27 +12,15 @@ pub(crate) fn archived(seed: u64) -> History {
     let rng = &mut Rng::new(!seed.rotate_left(32));
     history.archive_interval = Some(rng.one_of([20, 100]));
     for (queue, Sparse(rules)) in (1..).map(QueueId).zip(&mut history.queues) {
-        rules.archive = Some(ArchiveRules { local_bytes: rng.one_of([None, Some(0), Some(0), Some(2_000)]) });
         rules.cluster_version = FORMAT_4;
-        if rules.kind == Kind::Queue && rng.percent(70) {
-            // These would keep the queue local.
-            (rules.groups, rules.message_ttl, rules.max_bytes) = (None, None, None);
-            rules.priorities = Default::default();
-        }
         // In a node, the catalog decides this.
         let is_kept_local = match rules.kind {
             Kind::Stream(stream) => stream.compaction.is_some(),
             Kind::Delayed => true,
-            Kind::Queue => {
-                rules.groups.is_some()
-                    || rules.message_ttl.or(rules.max_bytes).is_some()
-                    || rules.priorities.max_strict() > 0
-                    || rules.releases_keys()
-            }
+            Kind::Queue => rules.releases_keys(),
         };
-        if is_kept_local {
-            rules.archive = Some(ArchiveRules { local_bytes: None });
-        }
+        let local_bytes = rng.one_of([None, Some(0), Some(0), Some(2_000)]).filter(|_| !is_kept_local);
+        rules.archive = Some(ArchiveRules { local_bytes, is_indexed: rng.percent(90) });
         if rng.percent(30) {
             history.clients.retain(|(_, of, role)| *of != queue || matches!(role, Role::Publisher { .. }));
         }

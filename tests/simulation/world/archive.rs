@@ -9,6 +9,7 @@ use warren_replication::archive::{ArchivedCheckpoint, Change, Run, WriterId};
 use warren_replication::record::Entry;
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Epoch, Index, QueueId};
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{ArchiveProgress, Input, ReadRequest};
 
 use super::{Event, MS, Node, World};
@@ -33,6 +34,8 @@ pub(super) struct Bucket {
 pub(crate) struct ArchiveCounts {
     pub(crate) uploads: u64,
     pub(crate) queue_reads: u64,
+    pub(crate) index_reads: u64,
+    pub(crate) failed_index_reads: u64,
     pub(crate) stream_reads: u64,
     pub(crate) failed_reads: u64,
     /// Expired entries that were deleted.
@@ -144,6 +147,19 @@ impl World {
             _ if entries.is_empty() => self.counts.archive.failed_reads += 1,
             true => self.counts.archive.stream_reads += 1,
             false => self.counts.archive.queue_reads += 1,
+        }
+        match &read.index {
+            Some(_) if entries.is_empty() => self.counts.archive.failed_index_reads += 1,
+            Some(request) => {
+                self.counts.archive.index_reads += 1;
+                let index_of = |object: &[Bytes]| {
+                    let mut builder = IndexBuilder::new(request, warren_convert::CODEC);
+                    object.iter().for_each(|entry| builder.push(entry).unwrap());
+                    builder.finish()
+                };
+                entries = entries.chunks(3).map(index_of).collect();
+            }
+            None => {}
         }
         let delay = self.bucket_delay() + if entries.is_empty() { 100 * MS } else { 0 };
         self.at(delay, node, Event::BucketRead { request, entries });

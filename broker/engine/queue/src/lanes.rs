@@ -142,6 +142,13 @@ impl Lanes {
         }
     }
 
+    /// See [`Requeued::set_lane`].
+    pub(crate) fn set_requeued_lane(&mut self, offset: u64, lane: u8) {
+        if let Some(requeued) = &mut self.requeued {
+            requeued.set_lane(offset, lane);
+        }
+    }
+
     /// Whether the next delivery of a quorum queue goes to the oldest message. The turn follows from the number of
     /// messages that are no longer ready. Unlike a counter of deliveries, that number is the same on the next leader.
     #[inline]

@@ -242,6 +242,14 @@ impl Ready {
         self.changed(offset);
     }
 
+    /// See [`Lanes::set_requeued_lane`].
+    pub(crate) fn set_requeued_lane(&mut self, offset: u64, lane: u8) {
+        self.all.set_requeued_lane(offset, lane);
+        if let Some(grouping) = &mut self.grouping {
+            grouping.unblocked.set_requeued_lane(offset, lane);
+        }
+    }
+
     /// See [`Lanes::weigh`].
     pub(crate) fn weigh(&mut self, offset: u64, body: u32) {
         self.all.weigh(offset, body);

@@ -56,6 +56,11 @@ impl Requeued {
         self.positions.get(&offset).map(|((next, _), lane)| (*lane, *next))
     }
 
+    /// Changes the lane to which a message returns after its next delivery.
+    pub(crate) fn set_lane(&mut self, offset: u64, lane: u8) {
+        self.positions.entry(offset).and_modify(|(_, known)| *known = lane);
+    }
+
     pub(crate) fn contains(&self, offset: u64) -> bool {
         self.positions.contains_key(&offset)
     }

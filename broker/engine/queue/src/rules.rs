@@ -151,6 +151,8 @@ pub struct ArchiveRules {
     /// How many bytes of archived entries stay on each replica's disk; `None` if all do. The catalog clears it for
     /// queues whose features need the whole log.
     pub local_bytes: Option<u64>,
+    /// Whether the cluster has [`Capability::MessageIndexes`].
+    pub is_indexed: bool,
 }
 
 /// The priority schemes.
@@ -186,11 +188,18 @@ impl Priorities {
     #[inline]
     #[must_use]
     pub fn rank(self, stated: u8, codec: &dyn Codec, message: &Message) -> u8 {
+        self.rank_with(stated, || codec.has_priority(message), || codec.implied_priority(message))
+    }
+
+    /// Like [`Self::rank`], with the results of [`Codec::has_priority`] and [`Codec::implied_priority`].
+    #[inline]
+    #[must_use]
+    pub fn rank_with(self, stated: u8, is_set: impl FnOnce() -> bool, implied: impl FnOnce() -> u8) -> u8 {
         const NORMAL: u8 = 4;
         match self {
             Self::NormalAndHigh => u8::from(stated > NORMAL),
-            Self::Quorum43 if stated == 0 && !codec.has_priority(message) => NORMAL,
-            Self::UpTo(max @ 1..) if stated == 0 => codec.implied_priority(message).min(max),
+            Self::Quorum43 if stated == 0 && !is_set() => NORMAL,
+            Self::UpTo(max @ 1..) if stated == 0 => implied().min(max),
             _ => stated.min(self.max_strict()),
         }
     }

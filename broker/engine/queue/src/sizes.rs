@@ -3,6 +3,7 @@
 //! so that a long queue needs no memory per message.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use warren_ranges::RangeSet;
@@ -52,6 +53,17 @@ impl Sizes {
 
     pub(crate) fn unweighed(&self) -> &RangeSet {
         &self.unweighed
+    }
+
+    pub(crate) fn add_unweighed(&mut self, offsets: Range<u64>) {
+        self.unweighed.insert(offsets);
+    }
+
+    /// Counts a message, unless it counts already.
+    pub(crate) fn weigh_one(&mut self, offset: u64, size: u32) {
+        if self.unweighed.remove_one(offset) {
+            self.add(offset, size);
+        }
     }
 
     /// A window that is mostly gaps would cost more than 32 bytes per message.
@@ -109,9 +121,7 @@ impl Sizes {
     /// each of the others as `mean` bytes.
     pub(crate) fn weigh(&mut self, sample: &[(u64, u32)], mean: u32) {
         for &(offset, size) in sample.iter().rev() {
-            if self.unweighed.remove_one(offset) {
-                self.add(offset, size);
-            }
+            self.weigh_one(offset, size);
         }
         let remaining = std::mem::take(&mut self.unweighed).len();
         self.others.add(remaining, remaining.saturating_mul(mean.into()));

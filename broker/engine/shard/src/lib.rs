@@ -31,6 +31,7 @@ mod formats;
 mod handover;
 mod leader;
 mod local_queue;
+pub mod message_index;
 mod pacing;
 mod pages;
 mod partitioned;

@@ -13,6 +13,16 @@ pub(crate) enum ReadTarget {
     Index(Index, u64),
 }
 
+impl ReadTarget {
+    /// An entry at or before the one that holds the offset, and the offset.
+    pub(crate) const fn parts(self) -> (Index, u64) {
+        match self {
+            Self::Offset(offset) => (Index(0), offset),
+            Self::Index(index, offset) => (index, offset),
+        }
+    }
+}
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Seek {
     /// The number of the pending read, and the offset that it looks for.
@@ -41,10 +51,7 @@ impl Seek {
     /// The entry at which the read of a target begins. An interrupted search resumes, because with a slow bucket it
     /// might never get from the last mark to its message in one attempt.
     pub(crate) fn first_entry(&mut self, wanted: ReadTarget, replica: &Replica) -> Index {
-        let (known, offset) = match wanted {
-            ReadTarget::Offset(offset) => (Index(0), offset),
-            ReadTarget::Index(index, offset) => (index, offset),
-        };
+        let (known, offset) = wanted.parts();
         let resumed = self.interrupted.take().filter(|(_, want)| *want <= offset).map_or(known, |(index, _)| index);
         // The offset may be far ahead, and the entry may have been released since.
         known.max(resumed).max(replica.locate(Offset(offset)))

@@ -21,6 +21,7 @@ pub(crate) struct Summary {
     live_log: u64,
     log_bytes: u64,
     archive: Option<ArchiveStatus>,
+    awaits_bucket: bool,
     tables: Tables,
     deferred: u64,
     groups: u64,
@@ -40,7 +41,7 @@ impl Summary {
         let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
         let (counts, inherited) = match (local.stream(), leader) {
             (Some(stream), _) => (stream_counts(stream, local.copy()), stream.common.inherited_totals),
-            (None, Some(leader)) => (leader.queue().map(Queue::counts), leader.common().inherited_totals),
+            (None, Some(leader)) => (leader.counts(), leader.common().inherited_totals),
             (None, None) => (None, Totals::default()),
         };
         // A restarted leader cannot commit its log while mirrors are missing, and its queue must not look empty.
@@ -53,6 +54,7 @@ impl Summary {
             live_log: replica.map_or(0, live_log),
             log_bytes: replica.map_or(0, log_bytes),
             archive: local.archive_status(),
+            awaits_bucket: leader.is_some_and(|leader| leader.awaits_bucket()),
             tables: replica.and_then(|replica| replica.queue_state().notes()).map(tables).unwrap_or_default(),
             deferred: leader.map_or(0, |leader| leader.deferred_count()),
             groups: leader.and_then(|leader| leader.queue()).map_or(0, Queue::group_count),
@@ -119,6 +121,9 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         )
     } else {
         match waits {
+            None if summary.awaits_bucket => {
+                ("running", "deliveries wait until the leader has read the message index from the bucket".to_owned())
+            }
             None => ("running", backup_warning(assignment).unwrap_or_default()),
             Some(Blocker::Log) => {
                 ("taking-over", "the new leader is reconciling the mirrors; deliveries resume shortly".to_owned())

@@ -28,6 +28,7 @@ use warren_replication::types::{
     Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Position, Process, QueueId, Session,
 };
 
+use crate::message_index::IndexRequest;
 use crate::standby::Update;
 pub use alarm::{AlarmKind, IncidentKind};
 pub use archive::{ArchiveProgress, ArchiveStatus};
@@ -216,6 +217,9 @@ pub struct ReadRequest {
     /// Set if `first` is offloaded, so that the bucket must serve the read (§7.4). After a failure, the driver waits and
     /// then answers without entries. The shard asks again if it still needs them.
     pub run: Option<Run>,
+    /// If set, so is `run`, and the answer consists of the message indexes of consecutive entries (§7.7). `first` may
+    /// then be an archived entry that is still local.
+    pub index: Option<IndexRequest>,
     /// Where the bodies will go. The driver delays the read until there is room.
     pub outlet: Option<Outlet>,
 }

@@ -2,17 +2,27 @@
 
 use bytes::Bytes;
 use warren_broker::shard::Shards;
+use warren_catalog::Capability;
 use warren_membership::Membership;
 use warren_replication::archive::{ArchivedCheckpoint, Change};
-use warren_replication::types::{Epoch, Index, NodeId, QueueId};
+use warren_replication::types::{Epoch, Index, Process, QueueId};
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
 
-/// A node that can hold replicas.
-#[derive(Clone, Debug)]
-pub(crate) struct DataNode {
-    pub(crate) id: NodeId,
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ClusterNode {
+    /// Its registered process.
+    pub(crate) process: Process,
     pub(crate) name: String,
     pub(crate) is_alive: bool,
+    pub(crate) is_witness: bool,
+}
+
+impl ClusterNode {
+    pub(crate) fn serves_queues(&self) -> bool {
+        self.is_alive && !self.is_witness
+    }
 }
 
 /// The methods for queues are those of [`Shards`].
@@ -27,6 +37,7 @@ pub(crate) trait Host: Send + Sync + 'static {
         first: Index,
         max_bytes: usize,
     ) -> impl Future<Output = Option<Vec<Bytes>>> + Send;
+    fn message_index(&self, queue: QueueId) -> impl Future<Output = Option<IndexBuilder>> + Send;
     fn checkpoint(
         &self,
         queue: QueueId,
@@ -37,8 +48,10 @@ pub(crate) trait Host: Send + Sync + 'static {
     /// The cluster's time in milliseconds since 1970 (§6.12).
     fn now(&self) -> u64;
     fn has_lease(&self) -> bool;
-    fn node(&self) -> NodeId;
-    fn data_nodes(&self) -> Vec<DataNode>;
+    fn process(&self) -> Process;
+    fn nodes(&self) -> Vec<ClusterNode>;
+    /// Whether all nodes confirm each other's buckets.
+    fn supports_handshakes(&self) -> bool;
 
     /// Waits until the catalog is current. Returns `false` if that cannot be confirmed.
     fn catch_up(&self) -> impl Future<Output = bool> + Send;
@@ -70,6 +83,10 @@ impl Host for LocalNode {
         self.shards.archive_entries(queue, epoch, first, max_bytes).await
     }
 
+    async fn message_index(&self, queue: QueueId) -> Option<IndexBuilder> {
+        self.shards.archive_index(queue).await
+    }
+
     async fn checkpoint(&self, queue: QueueId, epoch: Epoch) -> Option<(ArchivedCheckpoint, Bytes)> {
         self.shards.archive_checkpoint(queue, epoch).await
     }
@@ -86,15 +103,24 @@ impl Host for LocalNode {
         self.membership.expired_lease().is_none()
     }
 
-    fn node(&self) -> NodeId {
-        self.membership.process().node
+    fn process(&self) -> Process {
+        self.membership.process()
     }
 
-    fn data_nodes(&self) -> Vec<DataNode> {
+    fn nodes(&self) -> Vec<ClusterNode> {
         let live = self.membership.live().borrow().clone();
         let catalog = self.membership.state();
-        let nodes = catalog.nodes().filter(|node| !node.only_votes());
-        nodes.map(|it| DataNode { id: it.id(), name: it.name.clone(), is_alive: live.contains(&it.process) }).collect()
+        let nodes = catalog.nodes().map(|node| ClusterNode {
+            process: node.process,
+            name: node.name.clone(),
+            is_alive: live.contains(&node.process),
+            is_witness: node.only_votes(),
+        });
+        nodes.collect()
+    }
+
+    fn supports_handshakes(&self) -> bool {
+        self.membership.state().supports(Capability::BucketHandshakes)
     }
 
     async fn catch_up(&self) -> bool {

@@ -5,6 +5,7 @@ use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Object, ObjectBuilder};
 use warren_replication::archive::Change;
 use warren_replication::types::Index;
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
 
 use crate::host::Host;
@@ -110,6 +111,7 @@ impl<H: Host> Job<H> {
     /// Encodes entries from `first` on, until they reach `end` or `limit` bytes.
     async fn encode(&self, first: Index, end: Index, limit: u64) -> Result<Object, Failure> {
         let mut builder = ObjectBuilder::new(self.queue, self.leadership.writer, first);
+        let mut index = self.context.host.message_index(self.queue).await;
         while builder.next_index() < end && builder.bytes() < limit {
             let (next, max_bytes) = (builder.next_index(), READ_BYTES.min(limit - builder.bytes()) as usize);
             let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
@@ -118,14 +120,16 @@ impl<H: Host> Job<H> {
                     if builder.bytes() >= limit || builder.push_verified(entry).is_err() {
                         break;
                     }
+                    // The entries are worth uploading even without an index.
+                    index.take_if(|index| index.push(entry).is_err());
                 }
-                builder
+                (builder, index)
             });
-            builder = append.await.map_err(|_| Failure::Interrupted)?;
+            (builder, index) = append.await.map_err(|_| Failure::Interrupted)?;
             if builder.next_index() == next {
                 break;
             }
         }
-        builder.finish().ok_or(Failure::Unreadable(first))
+        builder.finish_with_index(index.map(IndexBuilder::finish)).ok_or(Failure::Unreadable(first))
     }
 }

@@ -38,9 +38,8 @@ pub fn explain(policies: &Policies, vhost: &str, queue: &str, kind: QueueType) -
             .map(|key| groups(&key, None)),
     );
     plan.extend(winner.filter(|_| kind != QueueType::Stream).and_then(|policy| partitions(&policy.distribution)));
-    if let Some(Policy { archiving: Some(requested), distribution, prepared, .. }) = winner {
-        let has_groups = distribution.message_groups.unwrap_or(distribution.partitions > Some(1));
-        let kept_local = KeptLocal::by_settings(kind, &planned.limits, has_groups, prepared.is_some());
+    if let Some(Policy { archiving: Some(requested), prepared, .. }) = winner {
+        let kept_local = (prepared.is_some() && kind != QueueType::Stream).then_some(KeptLocal::Prepared);
         plan.push_str(&archiving(*requested, kept_local));
     }
     plan.extend(lacking(policies, vhost, queue, kind));

@@ -51,20 +51,23 @@ fn only_lasting_queues_and_the_hidden_queues_of_backups_are_archived() {
 }
 
 #[test]
-fn features_that_read_the_whole_backlog_keep_a_queue_local() {
-    let mut world = archiving_world();
+fn features_that_need_a_message_index_keep_a_queue_local_until_the_upgrade() {
     for (kind, key, value, expected) in [
-        ("classic", "x-max-priority", Value::I32(3), Some(KeptLocal::Priorities)),
-        ("classic", "x-message-ttl", Value::I32(3), Some(KeptLocal::MessageTtl)),
-        ("classic", "x-message-groups", Value::Bool(true), Some(KeptLocal::MessageGroups)),
+        ("classic", "x-max-priority", Value::I32(3), Some(KeptLocal::Upgrade)),
+        ("classic", "x-message-ttl", Value::I32(3), Some(KeptLocal::Upgrade)),
+        ("classic", "x-message-groups", Value::Bool(true), Some(KeptLocal::Upgrade)),
         ("classic", "x-message-deduplication", Value::Bool(true), Some(KeptLocal::Deduplication)),
-        ("quorum", "x-max-length-bytes", Value::I32(3), Some(KeptLocal::MaxLengthBytes)),
+        ("quorum", "x-max-length-bytes", Value::I32(3), Some(KeptLocal::Upgrade)),
         ("quorum", "x-max-length", Value::I32(3), None),
         ("stream", "x-max-length-bytes", Value::I32(3), None),
     ] {
+        let mut world = archiving_world();
         let arguments = Arguments::from([("x-queue-type".to_owned(), Value::text(kind)), (key.to_owned(), value)]);
         let id = world.declare(DeclareQueue { arguments, ..durable(&format!("a.{kind}.{key}")) });
         assert_eq!(world.state.kept_local(id), expected, "{kind} {key}");
         assert_eq!(world.state.archiving(id), if expected.is_some() { LOCAL } else { OFFLOADING });
+        world.ok(Command::RaiseVersion { to: Capability::MessageIndexes.since() });
+        assert_eq!(world.state.kept_local(id), expected.filter(|it| *it != KeptLocal::Upgrade), "{kind} {key}");
+        assert!(world.changes.contains(&Change::Queue(id)));
     }
 }

@@ -208,3 +208,29 @@ async fn an_absent_or_unmounted_directory_is_not_empty() {
     std::fs::create_dir(&root).unwrap();
     assert_unavailable().await;
 }
+
+#[tokio::test]
+async fn message_indexes_are_read_without_entries_up_to_the_first_unusable_one() {
+    let bucket = Bucket::in_memory();
+    let mut keys = Vec::new();
+    for (number, index) in (1..).zip([Some("a"), Some("b"), Some("c"), None, Some("e"), Some("f")]) {
+        let mut builder = ObjectBuilder::new(QUEUE, WRITER, Index(number));
+        builder.push_verified(&entry(number, 10_000)).unwrap();
+        let object = builder.finish_with_index(index.map(Bytes::from)).unwrap();
+        keys.push(object.key.to_string());
+        bucket.put_entries(object).await.unwrap();
+    }
+    let run = Run { writer: WRITER, first: Index(1), last: Index(5) };
+    let indexes = |first, max_bytes| bucket.read_message_indexes(QUEUE, run, Index(first), max_bytes);
+    for (first, max_bytes, expected) in [(1, 100, "abc"), (1, 2, "ab"), (4, 100, ""), (5, 100, "e")] {
+        assert_eq!(indexes(first, max_bytes).await.unwrap().concat(), expected.as_bytes());
+    }
+    assert!(bucket.counters().read_bytes < 1_000);
+
+    let mut damaged = bucket.get(&keys[1]).await.unwrap().to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+    bucket.put(&keys[1], damaged.into()).await.unwrap();
+    assert_eq!(indexes(1, 100).await.unwrap(), ["a"]);
+    assert!(matches!(indexes(2, 100).await, Err(Damaged(_))));
+    read(&bucket, 1..=6, 10_000, 1).await.unwrap();
+}

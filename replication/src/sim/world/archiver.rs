@@ -5,7 +5,7 @@ use bytes::Bytes;
 use warren_history::violation;
 
 use super::{Event, Exit, Kind, MILLI, Node, Proposal, Replica, Scheduled, Verdict, World};
-use crate::archive::{Change, WriterId};
+use crate::archive::{Change, LocalLimit, WriterId};
 use crate::record::Entry;
 use crate::types::{Index, Process};
 
@@ -63,7 +63,7 @@ impl World {
                 );
             }
         }
-        if self.local_bytes().is_some_and(|max_bytes| replica.can_offload(max_bytes)) {
+        if self.local_limit().is_some_and(|limit| replica.can_offload(limit)) {
             requests.push((Change::Offload, Vec::new()));
         }
         // The restore window is what protects the objects of a log that an unclean election may revive.
@@ -81,8 +81,8 @@ impl World {
         Ok(())
     }
 
-    fn local_bytes(&self) -> Option<u64> {
-        self.history.archiving?.local_bytes
+    fn local_limit(&self) -> Option<LocalLimit> {
+        self.history.archiving?.local_bytes.map(LocalLimit::of)
     }
 
     /// Completes a request to the bucket, and proposes its change unless the reply is lost.
@@ -99,10 +99,10 @@ impl World {
         if self.bucket.is_down || self.lost() || self.nodes[node].process != by {
             return Ok(());
         }
-        let (clock, local_bytes, mut out) = (self.clock(node), self.local_bytes(), Vec::new());
+        let (clock, local_limit, mut out) = (self.clock(node), self.local_limit(), Vec::new());
         let Some(replica) = &mut self.nodes[node].replica else { return Ok(()) };
         self.stats.deposed_requests += u64::from(!replica.is_leading());
-        replica.change_archive(clock, change, local_bytes, &mut out);
+        replica.change_archive(clock, change, local_limit, &mut out);
         self.perform(node, out)
     }
 
@@ -136,9 +136,9 @@ impl World {
 
     /// Runs until nothing is left to upload, offload or delete, and all replicas meet the condition.
     fn await_archive(&mut self, condition: fn(&Replica) -> bool) -> Verdict {
-        let local_bytes = self.local_bytes();
+        let local_limit = self.local_limit();
         let is_done = |replica: &Replica| {
-            let can_offload = local_bytes.is_some_and(|max_bytes| replica.can_offload(max_bytes));
+            let can_offload = local_limit.is_some_and(|limit| replica.can_offload(limit));
             !(replica.is_leading() && (replica.has_unarchived_changes() || can_offload))
                 && replica.archive().is_none_or(|it| it.offloaded <= replica.local_base() && it.swept == it.expired)
                 && condition(replica)

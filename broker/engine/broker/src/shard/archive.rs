@@ -4,6 +4,7 @@ use bytes::Bytes;
 use warren_bucket::Bucket;
 use warren_replication::archive::{ArchivedCheckpoint, Change};
 use warren_replication::types::{Epoch, Index, QueueId};
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{ArchiveProgress, Input};
 
 use super::mailbox::Mail;
@@ -58,6 +59,12 @@ impl Shards {
         // After an unclean election, the store may hold another leader's entries at these indexes.
         stored_log().await?;
         (!entries.is_empty()).then_some(entries)
+    }
+
+    /// Starts the message index for a queue's next object. `None` if its objects have none.
+    pub async fn archive_index(&self, queue: QueueId) -> Option<IndexBuilder> {
+        let request = self.of(queue).inspect(move |shard| shard.archive_index(queue)).await?;
+        Some(IndexBuilder::new(&request, warren_convert::CODEC))
     }
 
     /// A checkpoint of the committed state. `None` unless this node leads the queue in this epoch, and may archive it.

@@ -118,6 +118,7 @@ mod tests {
                 max_bytes: 1,
                 mirror: None,
                 run: None,
+                index: None,
                 outlet,
             };
             queue.push(Read { shard: 0, request, outlet: Some(pools[node as usize].clone()) });

@@ -17,7 +17,7 @@ use super::fatal;
 use super::mailbox::{Mail, Mailbox};
 use super::read_queue::{Read, ReadQueue};
 use super::throttle::Throttle;
-use crate::storage::offloaded::{self, OffloadedError, OffloadedReader};
+use crate::storage::offloaded::{self, IndexRead, OffloadedError, OffloadedReader};
 
 const THREADS: usize = 2;
 /// The number of concurrent reads of the bucket, whose results may all exceed the room that they found.
@@ -120,7 +120,12 @@ impl Readers {
                 permit
             };
             let found = match tokio::time::timeout(BUCKET_WAIT, admission).await {
-                Ok(_permit) => reader.read((queue, &log), first, max_bytes, BUCKET_WAIT).await,
+                Ok(_permit) => match read.request.index.clone().zip(read.request.run) {
+                    Some((request, run)) => {
+                        reader.read_indexes(IndexRead { queue, log, run, first, request }, BUCKET_WAIT).await
+                    }
+                    None => reader.read((queue, &log), first, max_bytes, BUCKET_WAIT).await,
+                },
                 Err(_) => Err(OffloadedError::Slow),
             };
             if let Some(error) = found.as_ref().err().filter(|error| **error != OffloadedError::Slow) {

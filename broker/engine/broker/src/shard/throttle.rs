@@ -133,6 +133,7 @@ mod tests {
             max_bytes: 1,
             mirror,
             run: None,
+            index: None,
             outlet: None,
         };
         Read { shard: 0, request, outlet: None }

@@ -3,7 +3,10 @@
 //! Each download is a task of its own. A reader may therefore stop waiting at any time, and gets the result when it
 //! asks again. The bucket caches and reads ahead.
 
+mod message_index;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +22,7 @@ use warren_replication::replica::StoredLog;
 use warren_replication::types::{Index, QueueId};
 
 use crate::monitoring::incidents::{IncidentKind, Incidents};
+pub(crate) use message_index::IndexRead;
 
 /// The maximum number of downloads that are running, or whose entries await their readers.
 const MAX_DOWNLOADS: usize = 32;
@@ -47,9 +51,23 @@ pub enum OffloadedError {
     Lost(Index, String),
 }
 
+type Download = Pin<Box<dyn Future<Output = Downloaded> + Send>>;
 type Downloaded = Result<Vec<Bytes>, OffloadedError>;
-/// The first entry of a download.
-type Place = (QueueId, WriterId, Index);
+
+/// Identifies a download.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    queue: QueueId,
+    writer: WriterId,
+    first: Index,
+    contents: Contents,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Contents {
+    Entries,
+    MessageIndexes,
+}
 
 /// A node's shared reader of offloaded entries.
 #[derive(Clone)]
@@ -91,7 +109,14 @@ impl OffloadedReader {
         wait: Duration,
     ) -> Result<Vec<Bytes>, OffloadedError> {
         let run = run_of(log, first)?;
-        let place = (queue, run.writer, first);
+        let place = Place { queue, writer: run.writer, first, contents: Contents::Entries };
+        let this = self.clone();
+        let download = async move { this.download(queue, run, first, max_bytes).await };
+        of_log(log, first, self.await_download(place, Box::pin(download), wait).await?)
+    }
+
+    /// Starts a download unless it is running already, and waits at most `wait` for its result.
+    async fn await_download(&self, place: Place, download: Download, wait: Duration) -> Downloaded {
         let mut result = {
             let mut pending = self.0.pending.lock();
             // Readers that only poll must leave room for those that wait.
@@ -99,14 +124,14 @@ impl OffloadedReader {
             if pending.len() >= limit && !pending.contains_key(&place) {
                 return Err(OffloadedError::Unavailable("too many reads are waiting for the bucket".to_owned()));
             }
-            pending.entry(place).or_insert_with(|| self.start(place, run, max_bytes)).clone()
+            pending.entry(place).or_insert_with(|| self.start(place, download)).clone()
         };
         if !wait.is_zero() {
             let _ = timeout(wait, result.wait_for(Option::is_some)).await;
         }
         let downloaded = result.borrow().clone().ok_or(OffloadedError::Slow)?;
         self.forget(place, &result);
-        of_log(log, first, downloaded?)
+        downloaded
     }
 
     /// Like [`Self::read`], but proves that the bucket has the entries now.
@@ -133,11 +158,12 @@ impl OffloadedReader {
         }
     }
 
-    fn start(&self, place: Place, run: Run, max_bytes: usize) -> watch::Receiver<Option<Downloaded>> {
-        let (this, (result, receiver), (queue, _, first)) = (self.clone(), watch::channel(None), place);
+    fn start(&self, place: Place, download: Download) -> watch::Receiver<Option<Downloaded>> {
+        let this = self.clone();
+        let (result, receiver) = watch::channel(None);
         self.0.runtime.spawn(warren_tasks::supervised("bucket-reader", async move {
             let _permit = this.0.downloads.acquire().await;
-            result.send_replace(Some(this.download(queue, run, first, max_bytes).await));
+            result.send_replace(Some(download.await));
             if timeout(LINGER, result.closed()).await.is_err() {
                 this.forget(place, &result.subscribe());
             }

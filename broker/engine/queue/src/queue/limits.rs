@@ -1,6 +1,7 @@
 //! Priorities, expiry, length limits and the retirement of single messages.
 
 use std::hash::Hash;
+use std::ops::Range;
 
 use super::{Arrival, Queue, Stage};
 use crate::MAX_DUE;
@@ -34,11 +35,21 @@ impl<K: Copy + Eq + Hash> Queue<K> {
             self.timetable.put(offset, due);
         }
         self.reserved.set_lane(offset, priority);
-        if !self.contains(offset) {
+        if self.contains(offset) {
+            self.sizes.weigh_one(offset, weight);
+        } else {
             self.sizes.add(offset, weight);
             self.ready.insert(offset, priority);
         }
         self.next = self.next.max(offset + 1);
+    }
+
+    /// Adds committed messages with the lowest priority and no size. [`Self::arrived`] and [`Self::raise`] supply their
+    /// metadata later.
+    pub fn add_unexamined(&mut self, offsets: Range<u64>) {
+        self.next = self.next.max(offsets.end);
+        self.sizes.add_unweighed(offsets.clone());
+        self.ready.insert_range(offsets);
     }
 
     /// Incrementally removes the due times of messages that have left the queue.

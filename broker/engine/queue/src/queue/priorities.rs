@@ -13,7 +13,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.holds.values_mut().for_each(|hold| hold.lane = 0);
     }
 
-    /// Sets the priority of a message after [`Self::clear_priorities`]. One that was moved to the back stays there.
+    /// Sets the priority of a message that has the lowest one. One that was moved to the back stays there.
     pub fn raise(&mut self, offset: u64, priority: u8) {
         if let Some(hold) = self.holds.get_mut(&offset) {
             hold.lane = priority;
@@ -23,6 +23,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         } else if self.delayed.messages.remove(offset).is_some() {
             self.delayed.messages.up_to(priority);
             self.delayed.messages.insert(offset, priority);
+        } else {
+            self.ready.set_requeued_lane(offset, priority);
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Reports the state of a queue's archive, and proposes the archiver's changes (§7).
 
-use warren_replication::archive::Change;
+use warren_queue::Kind;
+use warren_replication::archive::{Change, LocalLimit};
 use warren_replication::replica::Replica;
 use warren_replication::types::{Epoch, Offset};
 
 use super::{LocalQueue, Turn};
+use crate::message_index::IndexRequest;
 use crate::step::{ArchiveProgress, ArchiveStatus};
 
 impl LocalQueue {
@@ -31,8 +33,29 @@ impl LocalQueue {
             unarchived: replica.unarchived(),
             unarchived_bytes: replica.unarchived_bytes(),
             has_unarchived_changes: replica.has_unarchived_changes(),
-            can_offload: self.rules.local_bytes().is_some_and(|limit| replica.can_offload(limit)),
+            can_offload: self.local_limit(replica).is_some_and(|limit| replica.can_offload(limit)),
         })
+    }
+
+    pub(crate) fn archive_index(&self) -> Option<IndexRequest> {
+        let is_indexed = self.rules.kind == Kind::Queue && self.rules.archive?.is_indexed;
+        is_indexed.then(|| IndexRequest::of(&self.rules))
+    }
+
+    /// `None` if all entries stay local.
+    fn local_limit(&self, replica: &Replica) -> Option<LocalLimit> {
+        let bytes = self.rules.local_bytes()?;
+        let state = replica.queue_state();
+        let pinned = self.peek_leader(|leader| {
+            leader.first_pinned(state).into_iter().chain(leader.first_unknown_special(state)).min()
+        });
+        Some(LocalLimit { bytes, pinned: pinned.flatten() })
+    }
+
+    fn is_pinned(&self, replica: &Replica) -> bool {
+        let Some(bytes) = self.rules.local_bytes() else { return false };
+        let pinned = self.peek_leader(|leader| leader.first_pinned(replica.queue_state())).flatten();
+        replica.can_offload(LocalLimit::of(bytes)) && !replica.can_offload(LocalLimit { bytes, pinned })
     }
 
     pub(crate) fn archive_status(&self) -> Option<ArchiveStatus> {
@@ -46,15 +69,17 @@ impl LocalQueue {
                 unarchived_bytes: if awaits_upload { replica.unarchived_bytes() } else { 0 },
                 offloaded_bytes: oldest.map_or(0, |oldest| replica.bytes_from(oldest).saturating_sub(local_bytes)),
                 local_bytes,
+                is_pinned: self.is_pinned(replica),
             }
         })
     }
 
     pub(crate) fn change_archive(&mut self, epoch: Epoch, change: &Change, turn: &mut Turn<'_>) {
+        let limit = self.copy().and_then(|copy| self.local_limit(&copy.replica));
         if self.leads(epoch)
             && let Some(copy) = &mut self.copy
         {
-            copy.replica.change_archive(turn.cluster.clock(), change, self.rules.local_bytes(), turn.actions);
+            copy.replica.change_archive(turn.cluster.clock(), change, limit, turn.actions);
         }
     }
 }

@@ -15,6 +15,7 @@ use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::CleanerSlot;
 use crate::formats;
 use crate::leader::{LeaderSide, Log};
+use crate::message_index::IndexRequest;
 use crate::step::{AlarmKind, IncidentKind, Job, ReadRequest};
 
 /// The part of a queue that needs a read.
@@ -24,6 +25,8 @@ pub(crate) enum Reader {
     Replica(NodeId),
     /// The metadata that the queue's rules need.
     Intake,
+    /// The same from the message indexes in the bucket.
+    MessageIndex,
     /// Consumers, links and the mover.
     Bodies,
     /// Selectors and browsers.
@@ -99,11 +102,14 @@ impl Reads {
         self.next += 1;
         let settled = replica.commit().min(replica.durable());
         // Replication and compaction concern only the store.
-        let is_from_bucket =
-            !matches!(reader, Reader::Replica(_) | Reader::Cleaner) && replica.offloaded().contains(&first);
+        let is_from_bucket = match reader {
+            Reader::Replica(_) | Reader::Cleaner => false,
+            Reader::MessageIndex => true,
+            _ => replica.offloaded().contains(&first),
+        };
         let run = replica.archive().filter(|_| is_from_bucket).and_then(|archive| archive.run_of(first));
         self.waiting.insert(self.next, PendingRead { queue, life, reader, first, settled, is_from_bucket });
-        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None, run, outlet: None }
+        ReadRequest { request: self.next, queue, first, max_bytes, mirror: None, run, index: None, outlet: None }
     }
 }
 
@@ -118,6 +124,12 @@ impl LocalQueue {
         turn: &mut Turn<'_>,
     ) {
         let PendingRead { reader, first, settled, is_from_bucket, .. } = pending;
+        if let Reader::MessageIndex = reader {
+            if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) {
+                leader.read_indexes(request, first, &entries, &copy.replica, turn.cluster.now);
+            }
+            return;
+        }
         let mut damaged = self.copy.as_ref().and_then(|copy| copy.replica.first_damaged(first, &entries));
         let index_of = |nth: usize| Index(first.0 + nth as u64);
         let was_replaced =
@@ -146,7 +158,7 @@ impl LocalQueue {
             formats::from_log(&mut entries, turn.cluster.settings.codec);
         }
         match reader {
-            Reader::Replica(_) => {}
+            Reader::Replica(_) | Reader::MessageIndex => {}
             Reader::Cleaner => {
                 if let Some(LocalReplica { replica, cleaner: Some(cleaner), life, .. }) = self.copy.as_deref_mut() {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
@@ -215,10 +227,14 @@ impl LocalQueue {
                 continue;
             };
             let outlet = matches!(reader, Reader::Bodies | Reader::Scan).then(|| leader.outlet(turn.cluster));
+            let wanted = leader.avoid_bucket(wanted, &copy.replica);
+            let indexed = leader.indexed_entries(reader, &copy.replica);
             let Some(seek) = leader.seek(reader) else { continue };
             let first = seek.first_entry(wanted, &copy.replica);
+            let index = indexed.contains(&first).then(|| IndexRequest::of(&self.rules));
+            let reader = if index.is_some() { Reader::MessageIndex } else { reader };
             let is_statistics = matches!(reader, Reader::Statistics);
-            let read = ReadRequest { outlet, ..turn.reads.start(of, reader, first, max_bytes) };
+            let read = ReadRequest { index, outlet, ..turn.reads.start(of, reader, first, max_bytes) };
             seek.asked(read.request, wanted);
             // After a failover of many queues, their statistics must not delay their deliveries.
             turn.effects.reads.extend(if is_statistics { turn.reads.start_background(read) } else { Some(read) });

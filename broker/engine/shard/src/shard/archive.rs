@@ -4,6 +4,7 @@ use warren_replication::replica::Replica;
 use warren_replication::types::{Epoch, QueueId};
 
 use super::Shard;
+use crate::message_index::IndexRequest;
 use crate::step::ArchiveProgress;
 
 impl Shard {
@@ -16,6 +17,12 @@ impl Shard {
     #[must_use]
     pub fn archive_progress(&self, queue: QueueId) -> Option<ArchiveProgress> {
         self.queues.get(&queue)?.archive_progress()
+    }
+
+    /// The message index that a queue's new objects get, if any.
+    #[must_use]
+    pub fn archive_index(&self, queue: QueueId) -> Option<IndexRequest> {
+        self.queues.get(&queue)?.archive_index()
     }
 
     /// Reads a queue's replica. `None` unless this process leads the queue in this epoch.

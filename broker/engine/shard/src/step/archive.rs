@@ -36,4 +36,6 @@ pub struct ArchiveStatus {
     pub offloaded_bytes: u64,
     /// The bytes on this node's disk, including the unarchived ones.
     pub local_bytes: u64,
+    /// Whether offloading has stopped at a message that must stay local (§7.7).
+    pub is_pinned: bool,
 }

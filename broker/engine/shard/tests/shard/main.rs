@@ -48,7 +48,7 @@ fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> Queue
 
 /// Rules under which every archived entry is offloaded.
 fn offloading() -> Rules {
-    Rules { archive: Some(warren_queue::ArchiveRules { local_bytes: Some(0) }), ..Rules::default() }
+    Rules { archive: Some(warren_queue::ArchiveRules { local_bytes: Some(0), is_indexed: true }), ..Rules::default() }
 }
 
 /// The archiver's report that it has uploaded all committed entries.

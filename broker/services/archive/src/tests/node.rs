@@ -10,10 +10,11 @@ use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Change, Run};
 use warren_replication::record::{self, Entry, Layout};
-use warren_replication::types::{Epoch, Index, NodeId, Offset, Position, QueueId};
+use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId};
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
 
-use crate::host::{DataNode, Host};
+use crate::host::{ClusterNode, Host};
 use crate::settings::millis;
 
 #[derive(Clone, Default)]
@@ -164,6 +165,10 @@ impl Host for FakeNode {
         self.led(queue, epoch, |log| log.entries[first.before().0 as usize..].iter().take(7).cloned().collect())
     }
 
+    async fn message_index(&self, _: QueueId) -> Option<IndexBuilder> {
+        None
+    }
+
     async fn checkpoint(&self, queue: QueueId, epoch: Epoch) -> Option<(ArchivedCheckpoint, Bytes)> {
         self.led(queue, epoch, |log| {
             let at = record::position(log.entries.last().unwrap()).unwrap();
@@ -186,13 +191,22 @@ impl Host for FakeNode {
         self.state.lock().has_lease
     }
 
-    fn node(&self) -> NodeId {
-        NodeId(1)
+    fn process(&self) -> Process {
+        Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) }
     }
 
-    fn data_nodes(&self) -> Vec<DataNode> {
-        let node = |id| DataNode { id: NodeId(id), name: format!("node{id}"), is_alive: true };
+    fn nodes(&self) -> Vec<ClusterNode> {
+        let node = |id| ClusterNode {
+            process: Process { node: NodeId(id), ..self.process() },
+            name: format!("node{id}"),
+            is_alive: true,
+            is_witness: false,
+        };
         (1..=self.state.lock().nodes).map(node).collect()
+    }
+
+    fn supports_handshakes(&self) -> bool {
+        true
     }
 
     async fn catch_up(&self) -> bool {

@@ -139,7 +139,7 @@ impl Leader {
         let Shared { queue, rules, stage, intake, bodies, statistics, .. } = &mut self.shared;
         match reader {
             _ if *stage == Stage::Inheriting => None,
-            Reader::Intake => Some((intake.wanted()?, settings.read_bytes)),
+            Reader::Intake => Some((intake.wanted(replica)?, settings.read_bytes)),
             Reader::Bodies => {
                 let moves_when_due = is_delay_queue || rules.dead_letter.is_some();
                 let predict = |destination, limit| match destination {
@@ -155,7 +155,7 @@ impl Leader {
             }
             _ if is_delay_queue => None,
             Reader::Scan => Some((self.dispatch.scan.as_mut()?.wanted()?, settings.read_bytes)),
-            Reader::Statistics if *stage == Stage::Serving => {
+            Reader::Statistics if *stage == Stage::Serving && !intake.awaits_bucket() => {
                 let bytes = if queue.unweighed().is_empty() { settings.read_bytes } else { settings.sample_bytes };
                 Some((statistics.wanted(queue, bodies, cluster.now)?, bytes))
             }

@@ -182,7 +182,7 @@ impl Leader {
                 Query::Get(key) => shared.queries.get(key),
                 Query::Purge(request) => retirement.purge(from, request, shared, log),
                 Query::Count(request) => {
-                    let counts = shared.queue.counts();
+                    let counts = shared.counts();
                     let answer = ToEntry::Counted { request, ready: counts.ready, consumers: counts.consumers };
                     shared.common.outboxes.to(from).answers.push(answer);
                 }

@@ -4,37 +4,64 @@
 //!
 //! A queue without such rules checks only one flag per entry, unless a message has a TTL, a high priority, a delivery
 //! time or a request for notifications.
+//!
+//! Offloaded messages are examined in their message index; see `offloaded`.
 
+mod offloaded;
+
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::block::Row;
-use warren_message::{Codec, Envelope, GroupKey, Message, group_hash};
+use warren_message::{Codec, GroupKey, Message, group_hash};
 use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
+use warren_replication::replica::Replica;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
+use crate::message_index::Metadata;
 use crate::seek::{ReadTarget, Seek};
+use offloaded::{Postponed, Source};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Intake {
     rules: Arc<Rules>,
     /// Committed messages that have not been examined yet.
     unexamined: RangeSet,
+    /// Those of them that the queue does not have yet.
+    absent: RangeSet,
+    /// The messages with a delivery time or a request for notifications. They are never offloaded, because purges and
+    /// acknowledgements must recognize them without the bucket.
+    pinned: RangeSet,
+    source: Source,
+    /// `None` until the bucket has been too slow for this leader.
+    postponed: Option<Box<Postponed>>,
     /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
-    /// The messages below this offset were in the queue when its priorities changed.
+    /// The messages below this offset may be in the queue without their priorities.
     reranked: u64,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
     pub(super) keys: QueuedKeys,
+}
+
+/// A message that is being examined.
+#[derive(Clone, Copy)]
+struct Examined {
+    offset: u64,
+    /// When it was stored, in milliseconds since 1970.
+    time: u64,
+    /// Its priority in this queue.
+    rank: u8,
+    metadata: Metadata,
 }
 
 /// Whether these rules need the envelope of every message.
@@ -56,6 +83,10 @@ impl Intake {
         Self {
             rules,
             unexamined: RangeSet::default(),
+            absent: RangeSet::default(),
+            pinned: RangeSet::default(),
+            source: Source::Store,
+            postponed: None,
             inherited: 0,
             reranked: 0,
             seek: Seek::default(),
@@ -82,6 +113,7 @@ impl Intake {
             }
             // Groups are assigned in order, so a pending read must not overtake older messages.
             self.seek = Seek::default();
+            self.source = Source::Store;
             self.schedule_examination(queue_state);
         }
     }
@@ -90,13 +122,19 @@ impl Intake {
         let is_all = needs_envelopes(&self.rules) || self.rules.groups.is_some();
         let later = if is_all { queue_state.live() } else { queue_state.expiring() };
         later.iter().for_each(|range| self.unexamined.insert(range));
+        if let Some(postponed) = &mut self.postponed {
+            postponed.retain(later);
+        }
     }
 
     /// After a takeover: returns the messages that are ready without being examined. The others are
     /// read from the log first.
-    pub(super) fn inherit(&mut self, queue_state: &QueueState) -> Vec<std::ops::Range<u64>> {
+    pub(super) fn inherit(&mut self, queue_state: &QueueState) -> Vec<Range<u64>> {
         self.inherited = queue_state.next_offset().0;
         self.schedule_examination(queue_state);
+        self.absent = self.unexamined.clone();
+        // The queue gets these with their reservations.
+        queue_state.reserved().iter().for_each(|(offset, _)| _ = self.absent.remove_one(offset));
         let mut known = queue_state.live().clone();
         self.unexamined.iter().for_each(|range| known.remove(range));
         known.iter().collect()
@@ -109,15 +147,24 @@ impl Intake {
 
     /// Whether any message has not been examined yet.
     pub(super) fn has_more(&self) -> bool {
-        !self.unexamined.is_empty()
+        !self.unexamined.is_empty() || self.first_postponed().is_some()
     }
 
-    /// The first message that has not been examined yet.
+    /// The number of committed messages that the queue does not have yet.
+    pub(super) fn absent_count(&self) -> u64 {
+        self.absent.len()
+    }
+
+    pub(super) fn first_pinned(&self) -> Option<u64> {
+        self.pinned.first()
+    }
+
+    /// The first message that has been neither examined nor postponed.
     pub(super) fn first_awaited(&self) -> Option<u64> {
         self.unexamined.first()
     }
 
-    /// Whether this message has not been examined yet.
+    /// Whether this message has been neither examined nor postponed.
     pub(super) fn awaits(&self, offset: u64) -> bool {
         self.unexamined.contains(offset)
     }
@@ -135,7 +182,7 @@ impl Intake {
         let offsets = first..first + weights.len() as u64;
         let is_plain = !expiring && !needs_envelopes(&self.rules);
         match entry {
-            _ if !self.unexamined.is_empty() => self.unexamined.insert(offsets),
+            _ if !self.unexamined.is_empty() => self.add_absent(offsets),
             _ if is_plain && self.rules.groups.is_none() => queue.published(first, weights),
             Some(entry) if is_plain => {
                 queue.published(first, weights);
@@ -147,14 +194,30 @@ impl Intake {
             Some(entry) => {
                 for_each_message(entry, |time, offset, message| self.examine(queue, codec, (time, offset, message)))
             }
-            None => self.unexamined.insert(offsets),
+            None => self.add_absent(offsets),
         }
+    }
+
+    fn add_absent(&mut self, offsets: Range<u64>) {
+        self.absent.insert(offsets.clone());
+        self.unexamined.insert(offsets);
+    }
+
+    /// Ends a message's wait for its examination. Returns whether it was waiting.
+    #[inline]
+    fn take(&mut self, offset: u64) -> bool {
+        let was_unexamined = !self.unexamined.is_empty() && self.unexamined.remove_one(offset);
+        if was_unexamined {
+            self.absent.remove_one(offset);
+        }
+        self.postponed.as_mut().is_some_and(|postponed| postponed.offsets.remove_one(offset)) || was_unexamined
     }
 
     /// A message has left the queue.
     pub(super) fn settled(&mut self, offset: u64, live: &RangeSet) {
-        if !self.unexamined.is_empty() {
-            self.unexamined.remove_one(offset);
+        self.take(offset);
+        if !self.pinned.is_empty() {
+            self.pinned.remove_one(offset);
         }
         self.schedule.settled(offset, live);
         if self.rules.releases_keys() {
@@ -163,12 +226,16 @@ impl Intake {
     }
 
     /// The part of the log to read next, if any.
-    pub(super) fn wanted(&mut self) -> Option<ReadTarget> {
+    pub(super) fn wanted(&mut self, replica: &Replica) -> Option<ReadTarget> {
         if self.seek.is_reading() {
             return None;
         }
-        let first = self.unexamined.first()?;
+        let Some(first) = self.unexamined.first().or_else(|| self.first_postponed()) else {
+            self.source = Source::Store;
+            return None;
+        };
         Some(match self.seek.next() {
+            _ if self.source == Source::FirstLocalEntry => ReadTarget::Index(replica.offloaded().end, first),
             Some(ReadTarget::Index(index, from)) if from <= first => ReadTarget::Index(index, first),
             _ => ReadTarget::Offset(first),
         })
@@ -177,11 +244,14 @@ impl Intake {
     /// Handles the answer to a read.
     pub(super) fn read(&mut self, request: u64, entries: &[Bytes], queue: &mut Queue<ConsumerKey>, codec: &dyn Codec) {
         let Some(want) = self.seek.answered(request) else { return };
+        if let Some(first) = entries.first() {
+            self.store_answered(first, queue);
+        }
         let mut last = None;
         for entry in entries {
             for_each_message(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are skipped.
-                if self.unexamined.remove_one(offset) {
+                if self.take(offset) {
                     self.examine(queue, codec, (time, offset, message));
                 }
             });
@@ -200,28 +270,57 @@ impl Intake {
         if rules.kind == Kind::Delayed && self.schedule.take(queue, stored, &envelope) {
             return;
         }
-        let is_delayed = |at: &u64| *at > time && rules.kind == Kind::Queue && !queue.contains(offset);
-        let delivery_time = envelope.annotations.delivery_time.filter(is_delayed);
-        let arrival = arrival(rules, codec, stored, &envelope);
-        queue.arrived(arrival);
-        if offset < self.reranked && arrival.priority > 0 {
-            queue.raise(offset, arrival.priority);
+        let mut metadata = Metadata::of(message, &envelope, codec);
+        if rules.kind == Kind::Delayed {
+            metadata.ttl = Some(envelope.annotations.delay.unwrap_or(0).into());
         }
-        if delivery_time.is_some() {
+        let rank = rules.priorities.rank(envelope.priority, codec, message);
+        self.add(queue, Examined { offset, time, rank, metadata });
+        self.assign_group(queue, codec, (time, offset, &message.row()));
+    }
+
+    /// Adds a message to the queue, or updates it there.
+    #[inline]
+    fn add(&mut self, queue: &mut Queue<ConsumerKey>, Examined { offset, time, rank, metadata }: Examined) {
+        // In a delay queue, only the delay counts, and publishers are not notified.
+        let is_ordinary = self.rules.kind == Kind::Queue;
+        let wait = metadata.ttl.into_iter().chain(self.rules.message_ttl.filter(|_| is_ordinary)).min();
+        let due = wait.map(|wait| time.saturating_add(wait));
+        let delivery_time = metadata.delivery_time.filter(|at| *at > time && is_ordinary);
+        let is_delayed = delivery_time.is_some() && !queue.contains(offset);
+        queue.arrived(Arrival { offset, priority: rank, due, weight: metadata.weight, body: metadata.payload });
+        if offset < self.reranked && rank > 0 {
+            queue.raise(offset, rank);
+        }
+        if is_delayed {
             queue.delay(offset, delivery_time);
         }
-        self.assign_group(queue, codec, (time, offset, &message.row()));
-        // Publishers are not notified about a delay queue.
-        if let Some(notify) = envelope.annotations.notify.filter(|_| rules.kind == Kind::Queue) {
-            queue.watch(offset, notify.check_after.map(|after| time.saturating_add(after)));
+        if delivery_time.is_some() {
+            self.pinned.insert_one(offset);
+        }
+        if metadata.notifies && is_ordinary {
+            queue.watch(offset, metadata.check_after.map(|after| time.saturating_add(after)));
+            self.pinned.insert_one(offset);
         }
     }
 
-    fn assign_group(&self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Row<'_>)) {
+    fn assign_group(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Row<'_>)) {
         let (Some(key), (published, offset, message)) = (self.rules.group_key(), stored) else { return };
+        let name = codec.group_name(key, message);
+        self.join_group(queue, offset, published, name.as_deref());
+    }
+
+    fn join_group(&mut self, queue: &mut Queue<ConsumerKey>, offset: u64, published: u64, name: Option<&[u8]>) {
+        // Groups are assigned in order.
+        if let Some(postponed) = &mut self.postponed
+            && postponed.offsets.first().is_some_and(|first| first < offset)
+        {
+            postponed.offsets.insert_one(offset);
+            return;
+        }
         let is_forgotten = mutation::on(Mutation::ForgetGroups) && offset < self.inherited;
-        let name = codec.group_name(key, message).filter(|_| !is_forgotten);
-        queue.assign_group(offset, name.as_deref().map(|name| Membership { hash: group_hash(name), name, published }));
+        let name = name.filter(|_| !is_forgotten);
+        queue.assign_group(offset, name.map(|name| Membership { hash: group_hash(name), name, published }));
     }
 }
 
@@ -230,24 +329,5 @@ fn for_each_message(entry: &Bytes, mut take: impl FnMut(u64, u64, &Message)) {
     let (Ok(time), Ok(messages)) = (record::time(entry), record::messages(entry)) else { return };
     for (offset, message) in &messages {
         take(time, offset.0, message);
-    }
-}
-
-fn arrival(
-    rules: &Rules,
-    codec: &dyn Codec,
-    (time, offset, message): (u64, u64, &Message),
-    envelope: &Envelope,
-) -> Arrival {
-    let wait = match rules.kind {
-        Kind::Delayed => Some(envelope.annotations.delay.unwrap_or(0).into()),
-        _ => envelope.ttl.into_iter().chain(rules.message_ttl).min(),
-    };
-    Arrival {
-        offset,
-        priority: rules.priorities.rank(envelope.priority, codec, message),
-        due: wait.map(|wait| time.saturating_add(wait)),
-        weight: crate::leader::weight(message),
-        body: u32::try_from(codec.payload_size(message)).unwrap_or(u32::MAX),
     }
 }

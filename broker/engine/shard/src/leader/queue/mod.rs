@@ -24,6 +24,7 @@ mod inspection;
 mod intake;
 mod lifecycle;
 mod memory;
+mod offloading;
 mod pump;
 mod queries;
 mod queued_keys;
@@ -37,7 +38,7 @@ mod traces;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Queue, Rules};
+use warren_queue::{Counts, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
@@ -137,6 +138,11 @@ impl Leader {
     /// The queue, once the inherited log is committed.
     pub(crate) fn queue(&self) -> Option<&Queue<ConsumerKey>> {
         (self.shared.stage != Stage::Inheriting).then_some(&self.shared.queue)
+    }
+
+    /// The queue's counts, once the inherited log is committed.
+    pub(crate) fn counts(&self) -> Option<Counts> {
+        self.queue().map(|_| self.shared.counts())
     }
 
     /// The reason why consumers are not served now, if any.

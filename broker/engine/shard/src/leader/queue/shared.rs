@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_queue::{Kind, Queue, Rules, Window};
+use warren_queue::{Counts, Kind, Queue, Rules, Window};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::types::Assignment;
 
@@ -62,8 +62,22 @@ impl Shared {
     }
 
     pub(super) fn wakeup(&self) -> Wakeup {
-        let read = self.statistics.missing(&self.queue, &self.bodies).filter(|_| !self.is_delay_queue());
+        let read = self
+            .statistics
+            .missing(&self.queue, &self.bodies)
+            .filter(|_| !self.is_delay_queue() && !self.intake.awaits_bucket());
         Wakeup::ticks_if(self.queries.is_waiting() || self.intake.has_more()).or_at(read.map(|(_, at)| at))
+    }
+
+    /// The queue's counts. Messages that wait for their examination count as ready.
+    pub(super) fn counts(&self) -> Counts {
+        let counts = self.queue.counts();
+        Counts { ready: counts.ready + self.intake.absent_count(), ..counts }
+    }
+
+    /// When the next message expires. Messages expire in order, so no new round begins while due times are unknown.
+    pub(super) fn next_due(&self) -> Option<u64> {
+        self.queue.next_due().filter(|_| !self.intake.awaits_bucket() || self.queue.is_behind())
     }
 
     pub(super) fn is_delay_queue(&self) -> bool {

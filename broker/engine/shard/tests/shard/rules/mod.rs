@@ -25,6 +25,7 @@ use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::step::Write;
 use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
+use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{
     CatalogRequest, Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, ReadRequest, ToChannel,
     TraceEvent, Transfers,
@@ -199,14 +200,19 @@ impl Node {
     /// Completes the writes and reads so far, in one turn.
     fn answer(&mut self) {
         let mut inputs = vec![Input::Persisted(self.ticket)];
-        for ReadRequest { request, first, max_bytes, .. } in self.reads.split_off(0) {
+        for ReadRequest { request, first, max_bytes, index, .. } in self.reads.split_off(0) {
             let mut bytes = 0;
             let entries = self.log[first.0 as usize - 1..].iter().take_while(|entry| {
                 let fits = bytes == 0 || bytes + entry.len() <= max_bytes;
                 bytes += entry.len();
                 fits
             });
-            let entries: Vec<Bytes> = entries.map(|entry| Bytes::copy_from_slice(entry)).collect();
+            let mut entries: Vec<Bytes> = entries.map(|entry| Bytes::copy_from_slice(entry)).collect();
+            if let Some(index) = index {
+                let mut builder = IndexBuilder::new(&index, &crate::codec::TestCodec);
+                entries.iter().for_each(|entry| builder.push(entry).unwrap());
+                entries = vec![builder.finish()];
+            }
             self.read_bytes += entries.iter().map(Bytes::len).sum::<usize>();
             self.buffers.retain(|buffer| !buffer.is_unique());
             self.buffers.extend(entries.iter().cloned());

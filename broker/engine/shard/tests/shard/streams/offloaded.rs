@@ -60,7 +60,7 @@ fn readers_of_local_entries_continue_while_the_bucket_hangs() {
 #[test]
 fn compaction_changes_only_archived_entries_and_keeps_them_local() {
     let kind = Kind::Stream(StreamRules { compaction: Some(KeyCompaction::default()), ..StreamRules::default() });
-    let archive = Some(warren_queue::ArchiveRules { local_bytes: None });
+    let archive = Some(warren_queue::ArchiveRules { local_bytes: None, is_indexed: true });
     let mut node =
         Node::new(Rules { kind, archive, ..Rules::default() }, Settings { cleaner_delay: SECOND, ..small() });
     node.publish(100);

@@ -61,6 +61,9 @@ pub(crate) async fn explain(
         consumers: consumers.into_iter().filter_map(progress).collect(),
     };
     diagnosis::complete(&mut diagnosis, &row, &report);
+    if let Some(reason) = row.archive.as_ref().and_then(|archive| archive.kept_local_by.as_ref()) {
+        diagnosis.explanation += &format!(" The backlog stays on local disks because of {reason}.");
+    }
     // Each partition has the limits of its own. The forecast assumes that they fill evenly.
     let (each, partitions) = (catalog.limits_in_force(queue), catalog.partitions(id).count() as u64);
     let [max_length, max_length_bytes] =

@@ -49,7 +49,7 @@ fn sum(partitioning: &Partitions, rows: Vec<QueueRow>) -> QueueRow {
             sum.unarchived_bytes += archive.unarchived_bytes;
             sum.offloaded_bytes += archive.offloaded_bytes;
             sum.local_bytes += archive.local_bytes;
-            sum.kept_local_by.clone_from(&archive.kept_local_by);
+            sum.kept_local_by = sum.kept_local_by.take().or_else(|| archive.kept_local_by.clone());
         }
         whole.rates = add_rates(whole.rates, row.rates);
         whole.backlog = worse(std::mem::take(&mut whole.backlog), &row.backlog);

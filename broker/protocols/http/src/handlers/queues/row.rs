@@ -31,7 +31,8 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
     let trailing = status.lags.iter().map(|(node, lag)| (node_name(catalog, *node), lag_row(lag, max_lag.as_ref())));
     let (exits, named) = (status.totals.exits, |(exit, count): (Exit, u64)| (exit.as_str().to_owned(), count));
     // A backlog that is offloaded does not fill the disk.
-    let offloads = status.archive.and_then(|_| catalog.archiving(status.queue)?.local_bytes).is_some();
+    let offloads =
+        status.archive.filter(|it| !it.is_pinned).and_then(|_| catalog.archiving(status.queue)?.local_bytes).is_some();
     LocalQueue {
         trailing: trailing.collect(),
         state: status.state.0.to_owned(),
@@ -53,7 +54,10 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
             unarchived_bytes: archive.unarchived_bytes,
             offloaded_bytes: archive.offloaded_bytes,
             local_bytes: archive.local_bytes,
-            kept_local_by: catalog.kept_local(status.queue).map(|feature| feature.to_string()),
+            kept_local_by: catalog
+                .kept_local(status.queue)
+                .or_else(|| archive.is_pinned.then(|| catalog.kept_local_by_message()))
+                .map(|reason| reason.to_string()),
         }),
         backlog: Backlog { disk_room: (backlog.needs_attention && !offloads).then_some(disk_room), ..backlog },
         deferred: status.deferred,

@@ -99,7 +99,7 @@ fn ready(cx: &Context<'_, '_>) -> Volume {
     if cx.shared.stage == Stage::Inheriting {
         return Volume { messages: state.live().len(), bytes: 0 };
     }
-    let all = Volume { messages: queue.counts().ready, bytes: queue.body_bytes() };
+    let all = Volume { messages: cx.shared.counts().ready, bytes: queue.body_bytes() };
     all.part(all.messages.saturating_sub(cx.retirement.unretired_refusals(state)))
 }
 

@@ -65,6 +65,9 @@ impl Context<'_, '_> {
 
     /// Answers the gets that are due, in order.
     pub(super) fn serve_gets(&mut self) {
+        if self.shared.intake.awaits_bucket() {
+            return;
+        }
         // The messages of a delay queue go only to their exchange.
         let has_messages = !self.shared.is_delay_queue() && !self.shared.rules.paused;
         while let Some(key) = self.shared.queries.first_get() {

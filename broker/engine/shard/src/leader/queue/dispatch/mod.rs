@@ -117,6 +117,9 @@ impl Dispatch {
         {
             return Break(());
         }
+        if cx.shared.intake.awaits_bucket() {
+            return Continue(());
+        }
         // Newer messages must not overtake those that return from the previous single active consumer.
         let awaits_returns =
             rules.single_active && (queue.is_any_returning() || retirement.departed.is_returning(cx.cluster));

@@ -183,7 +183,8 @@ impl Lifecycle {
         if if_unused && counts.consumers > 0 {
             return Closing::InUse;
         }
-        let is_arriving = log.replica.next_offset() > log.queue_state().next_offset() || shared.intake.has_more();
+        let is_arriving =
+            log.replica.next_offset() > log.queue_state().next_offset() || shared.intake.first_awaited().is_some();
         let is_stored = counts.ready + retirement.transfers.deferred() > 0 || shared.queue.has_delayed();
         // A link may have cancelled its consumer and still hold messages.
         let is_held = shared.rules.is_link_buffer && counts.unacked > 0;

@@ -245,7 +245,7 @@ impl Retirement {
             shared.queue.purge_delayed().into_iter().for_each(|range| purged.insert(range));
         }
         self.acks.purged += purged.len();
-        if shared.intake.has_more() {
+        if shared.intake.first_awaited().is_some() {
             // The remaining messages may need notifications, so they are purged once they have been examined.
             if !purged.is_empty() {
                 self.drop_ranges(purged, Reason::Purged, shared, log);

@@ -89,7 +89,7 @@ impl Retirement {
 
     /// Retires the due messages at any position in the queue, except for fresh ones.
     fn expire(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
-        if shared.queue.next_due().is_some_and(|next| next <= log.time()) {
+        if shared.next_due().is_some_and(|next| next <= log.time()) {
             let due = shared.queue.take_due(log.time(), self.enforcement.fresh.unwrap_or(u64::MAX));
             self.discard(due, if shared.is_delay_queue() { Reason::Due } else { Reason::Expired }, shared, log);
         }
@@ -97,8 +97,8 @@ impl Retirement {
 
     /// Retires messages from the head of the queue while it exceeds its length limits (`drop-head`).
     fn enforce_length_limits(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
-        let Shared { queue, rules, common, .. } = shared;
-        if !rules.drops_when_full() {
+        let Shared { queue, rules, common, intake, .. } = shared;
+        if !rules.drops_when_full() || intake.awaits_bucket() {
             return;
         }
         let (since, now) = (&mut self.enforcement.selecting_since, log.clock.now);

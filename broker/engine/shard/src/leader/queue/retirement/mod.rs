@@ -58,10 +58,11 @@ pub(super) struct Retirement {
 }
 
 impl Part for Retirement {
-    fn wakeup(&self, Shared { queue, .. }: &Shared, clock: Clock) -> Wakeup {
+    fn wakeup(&self, shared: &Shared, clock: Clock) -> Wakeup {
         // The other fields advance with commits, reads and the takeover.
         let Self { transfers, departed, acks: _, retries: _, enforcement: _, bodiless: _ } = self;
-        let next = [queue.next_due(), queue.next_check(), queue.next_delay_end()].into_iter().flatten().min();
+        let next =
+            [shared.next_due(), shared.queue.next_check(), shared.queue.next_delay_end()].into_iter().flatten().min();
         Wakeup::ticks_if(!departed.is_empty()).or_at(transfers.due()).or_at_wall(next, clock)
     }
 
@@ -159,7 +160,12 @@ impl Retirement {
     /// Finds live messages without a body in entries that were read. A leader that an unclean election has superseded
     /// had settled them, and compaction has then removed them from this log (§6.3).
     pub(super) fn find_bodiless(&mut self, entries: &[Bytes], state: &QueueState) {
-        for gone in entries.iter().filter_map(|entry| record::gone(entry).ok()).flatten() {
+        self.add_bodiless(entries.iter().filter_map(|entry| record::gone(entry).ok()).flatten(), state);
+    }
+
+    /// Compaction has removed the messages in these ranges.
+    pub(super) fn add_bodiless(&mut self, ranges: impl IntoIterator<Item = Range<u64>>, state: &QueueState) {
+        for gone in ranges {
             let live = state.live().iter_from(gone.start).take_while(|range| range.start < gone.end);
             self.bodiless.extend(live.map(|range| range.start..range.end.min(gone.end)));
         }

@@ -146,6 +146,7 @@ impl Takeover {
             && shared.stage != Stage::Inheriting
             && !shared.queue.is_open()
             && !shared.intake.is_inheriting()
+            && !shared.intake.awaits_bucket()
             && !self.is_released
             && !shared.rules.single_active
             && !shared.rules.standby
