@@ -180,6 +180,22 @@ test('records are browsed by offset, time and key, and shown as text or in hexad
   await shows([binary, 'x'.repeat(4096)]);
 });
 
+test('an archive alarm is shown with the error of the bucket', async () => {
+  const error = 'the bucket is unavailable: 403 Forbidden: AccessDenied';
+  await page.route('**/api/archive', (route) => route.fulfill({ json: { nodes: [{ name: 'node-1', error }] } }));
+  await page.route('**/api/nodes', async (route) => {
+    const json = await (await route.fetch()).json();
+    json.nodes.find((node) => node.name === 'node-1').alarms = ['archive: the bucket cannot be updated'];
+    await route.fulfill({ json });
+  });
+  try {
+    await view(page, base(), '');
+    await page.getByText(`Cause: ${error}.`).waitFor();
+  } finally {
+    await page.unrouteAll({ behavior: 'wait' });
+  }
+});
+
 test('MQTT sessions, subscriptions and retained messages are listed and deleted', async () => {
   await cluster.api('PUT', 'vhosts/devices', {});
   await cluster.api('PUT', 'permissions/devices/guest', { configure: '.*', write: '.*', read: '.*' });

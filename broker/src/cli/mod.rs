@@ -140,7 +140,7 @@ enum Command {
     /// Restore messages and definitions from a backup.
     Restore(restore::Args),
     /// Check this machine for problems that would affect a node. Covers ports, DNS, peers, clocks, file limits,
-    /// memory, disk, secrets and certificates, and changes nothing.
+    /// memory, disk, secrets, certificates and the bucket, where it writes and deletes one object.
     Doctor(doctor::Args),
     /// Check that the node in this container is ready. Needs no login, and exits with 0 or 1.
     Health,
@@ -245,9 +245,13 @@ fn run(command: &Command) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Converts a time in RFC 3339 format to milliseconds since 1970.
+/// Converts a time to milliseconds since 1970. Besides RFC 3339, it accepts the form that the commands print, zones such
+/// as `+0200`, and times without seconds. A time without a zone would be ambiguous.
 fn parse_time(text: &str) -> Option<u64> {
-    u64::try_from(chrono::DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis()).ok()
+    let text = text.trim().to_ascii_uppercase().replace("UTC", "Z").replace('T', " ");
+    let formats = ["%Y-%m-%d %H:%M:%S%.f %#z", "%Y-%m-%d %H:%M %#z"];
+    let time = formats.iter().find_map(|format| chrono::DateTime::parse_from_str(&text, format).ok())?;
+    u64::try_from(time.timestamp_millis()).ok()
 }
 
 /// Reports why a command failed, and returns the exit status for it.

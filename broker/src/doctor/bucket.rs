@@ -1,4 +1,4 @@
-//! Checks that the node can list its bucket, and that it has one if a policy needs it.
+//! Checks that the node can use its bucket, and that it has one if a policy needs it.
 
 use std::error::Error;
 use std::time::Duration;
@@ -12,10 +12,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let configured = match &config.archive.url {
-        Some(url) => Some(match list(config) {
-            Ok(()) => Finding::ok(ABOUT, format!("{url} can be listed")),
+        Some(url) => Some(match probe(config) {
+            Ok(()) => Finding::ok(ABOUT, format!("an object in {url} was written, read, listed and deleted")),
             Err(error) => {
-                Finding::problem(ABOUT, format!("cannot list {url}: {error}"), "check [archive] and the credentials")
+                let advice = "check [archive], the credentials, and their permissions for the bucket and its KMS key";
+                Finding::problem(ABOUT, format!("{url}: {error}"), advice)
             }
         }),
         None => archiving_policy(config).map(|name| {
@@ -26,10 +27,12 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     configured.into_iter().chain(alarm(config)).collect()
 }
 
-fn list(config: &Config) -> Result<(), Box<dyn Error>> {
+fn probe(config: &Config) -> Result<(), Box<dyn Error>> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         if let Some(bucket) = warren_node::open_bucket(config, &Default::default())? {
-            tokio::time::timeout(TIMEOUT, bucket.directories("")).await.map_err(|_| "the request timed out")??;
+            tokio::time::timeout(TIMEOUT, bucket.probe(rand::random()))
+                .await
+                .map_err(|_| "the request timed out")??;
         }
         Ok(())
     })

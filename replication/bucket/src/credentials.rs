@@ -13,24 +13,19 @@ use tokio::time::Instant;
 use warren_tls::invalid;
 
 use crate::BucketSettings;
+use crate::container::Container;
+use crate::http::Connector;
 
 /// The maximum age of credentials from a file.
 const RELOAD_AFTER: Duration = Duration::from_secs(2);
 
-/// The variables with which a platform announces its source of credentials.
-const PLATFORM_VARIABLES: [&str; 7] = [
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_ROLE_ARN",
-    "AWS_ROLE_SESSION_NAME",
-    "AWS_ENDPOINT_URL_STS",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-    "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
-];
+const WEB_IDENTITY_TOKEN: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const ROLE: &str = "AWS_ROLE_ARN";
+const WEB_IDENTITY_VARIABLES: [&str; 4] = [WEB_IDENTITY_TOKEN, ROLE, "AWS_ROLE_SESSION_NAME", "AWS_ENDPOINT_URL_STS"];
 
 /// Selects the source. A builder without one would use the instance metadata service.
 pub(crate) fn configure(
-    mut builder: AmazonS3Builder,
+    builder: AmazonS3Builder,
     settings: &BucketSettings,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> io::Result<AmazonS3Builder> {
@@ -49,20 +44,43 @@ pub(crate) fn configure(
              archive.instance-credentials",
         ));
     }
-    for name in PLATFORM_VARIABLES {
-        if let Some(value) = variable(name) {
-            builder = builder.with_config(name.to_ascii_lowercase().parse().map_err(invalid)?, value);
-        }
+    configure_platform(builder, settings, variable)
+}
+
+/// Uses the instance's role only if the environment announces no other identity, which may have fewer permissions.
+fn configure_platform(
+    mut builder: AmazonS3Builder,
+    settings: &BucketSettings,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> io::Result<AmazonS3Builder> {
+    if let Some(endpoint) = variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
+        builder = builder.with_metadata_endpoint(endpoint.trim_end_matches('/'));
     }
-    Ok(builder)
+    if variable(WEB_IDENTITY_TOKEN).is_some() {
+        if variable(ROLE).is_none() {
+            return Err(invalid(format!("{WEB_IDENTITY_TOKEN} is set, but {ROLE} is not")));
+        }
+        for name in WEB_IDENTITY_VARIABLES {
+            if let Some(value) = variable(name) {
+                builder = builder.with_config(name.to_ascii_lowercase().parse().map_err(invalid)?, value);
+            }
+        }
+        return Ok(builder);
+    }
+    Ok(match Container::from_environment(&Connector { ca_file: settings.ca_file.clone() }, variable)? {
+        Some(container) => builder.with_credentials(Arc::new(container)),
+        None => builder,
+    })
+}
+
+/// `object_store` panics on credentials that are invalid in a header.
+pub(crate) fn is_header_value(value: &str) -> bool {
+    value.is_ascii() && !value.contains(char::is_control)
 }
 
 fn keys(lookup: &dyn Fn(&str) -> Option<String>) -> Result<AwsCredential, String> {
-    // `object_store` panics on values that are invalid in a header.
     let optional = |name| match lookup(name).map(|value| value.trim().to_owned()) {
-        Some(value) if value.contains(char::is_control) || !value.is_ascii() => {
-            Err(format!("{name} contains invalid characters"))
-        }
+        Some(value) if !is_header_value(&value) => Err(format!("{name} contains invalid characters")),
         value => Ok(value.filter(|value| !value.is_empty())),
     };
     let required = |name| optional(name)?.ok_or_else(|| format!("{name} is not set"));

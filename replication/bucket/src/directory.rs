@@ -23,6 +23,10 @@ impl Directory {
         Self { root, was_marked: Arc::default() }
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Fails if the directory does not exist, or has lost its marker, as an unmounted mount point has.
     pub(crate) async fn check(&self, is_write: bool) -> Result<(), BucketError> {
         let (root, mut was_marked) = (self.root.clone(), Arc::clone(&self.was_marked).lock_owned().await);

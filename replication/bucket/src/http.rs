@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
-use hyper::Uri;
 use hyper::body::Incoming;
+use hyper::{StatusCode, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{self, Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -36,8 +36,6 @@ const MAX_IDLE_CONNECTIONS: usize = 32;
 const MAX_ERROR_BYTES: usize = 64 << 10;
 /// Far more than a page of 1,000 keys.
 const MAX_LISTING_BYTES: usize = 16 << 20;
-/// Replaces the body of a failed response that is not an S3 error document.
-pub(crate) const NO_ERROR_CODE: &str = "no S3 error code";
 
 /// Creates the clients for the bucket and for the platform's credentials.
 #[derive(Debug)]
@@ -95,7 +93,15 @@ impl HttpService for Service {
                 HttpResponseBody::new(body.map_err(|error| http_error(&error)))
             } else {
                 let body = Limited::new(body, MAX_ERROR_BYTES).collect().await.unwrap_or_default().to_bytes();
-                error_code(&String::from_utf8_lossy(&body)).unwrap_or(NO_ERROR_CODE).to_owned().into()
+                let code = ErrorCode::of(&String::from_utf8_lossy(&body));
+                // `object_store` takes every 404 for an absent object, even that of a missing bucket or of a proxy.
+                if head.status == StatusCode::NOT_FOUND && code != ErrorCode::NoSuchKey {
+                    return Err(HttpError::new_boxed(
+                        HttpErrorKind::Unknown,
+                        format!("{}: {code}", head.status).into(),
+                    ));
+                }
+                code.to_string().into()
             };
             Ok(HttpResponse::from_parts(head, body))
         })
@@ -113,9 +119,26 @@ async fn read_listing(body: Incoming) -> Result<Bytes, HttpError> {
 }
 
 /// The code in an S3 error document. The rest must not be logged, because it may repeat the key ID and session token.
-fn error_code(document: &str) -> Option<&str> {
-    let (code, _) = document.split_once("<Code>")?.1.split_once("</Code>")?;
-    (code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphanumeric())).then_some(code)
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ErrorCode {
+    /// The only evidence that an object is absent.
+    #[error("NoSuchKey")]
+    NoSuchKey,
+    #[error("{0}")]
+    Other(String),
+    #[error("no S3 error code")]
+    Absent,
+}
+
+impl ErrorCode {
+    fn of(document: &str) -> Self {
+        let is_plain = |code: &str| code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
+        match document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {
+            Some(("NoSuchKey", _)) => Self::NoSuchKey,
+            Some((code, _)) if is_plain(code) => Self::Other(code.to_owned()),
+            _ => Self::Absent,
+        }
+    }
 }
 
 /// All requests are idempotent, so every error is of a kind that `object_store` retries.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Uri;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
@@ -115,7 +115,8 @@ fn s3(
         .with_region(region)
         .with_client_options(ClientOptions::new().with_allow_http(is_plaintext))
         .with_http_connector(Connector { ca_file: settings.ca_file.clone() })
-        // Every write is read back and compared, which is much cheaper than SHA-256.
+        // Object Lock requires a checksum. Its header is signed, so the payload need not be.
+        .with_checksum_algorithm(Checksum::SHA256)
         .with_unsigned_payload(true)
         // Callers retry with their own backoff. These retries cover closed connections and sporadic server errors.
         .with_retry(RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(5), ..RetryConfig::default() });

@@ -9,14 +9,15 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt, PutPayload};
 
 use crate::body::{has_contents, read_parts};
-use crate::http::NO_ERROR_CODE;
-use crate::{Backend, Bucket, BucketError, directory};
+use crate::{Backend, Bucket, BucketError, blocking, directory};
 
 /// The timeout of a request, without the time for its bytes at [`MIN_BYTES_PER_SECOND`].
 const TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 /// The size of the largest object that is read whole.
 const MAX_OBJECT_BYTES: u64 = 1 << 30;
+/// The size of the largest upload whose checksum is computed on a worker of the runtime.
+const MAX_INLINE_CHECKSUM_BYTES: u64 = 256 << 10;
 /// The number of keys that S3 lists or deletes in one request.
 pub(crate) const PAGE: usize = 1000;
 
@@ -49,10 +50,32 @@ impl Bucket {
     }
 
     pub(crate) async fn put_parts(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
-        let (path, payload) = (path(key)?, PutPayload::from_iter(parts.clone()));
+        self.write(key, parts.clone()).await?;
+        self.verify(key, parts).await
+    }
+
+    pub(crate) async fn write(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        let path = path(key)?;
+        let payload = PutPayload::from_iter(parts);
         let size = payload.content_length() as u64;
-        self.request(Operation::Put, timed(size, self.0.store.put(&path, payload))).await?;
+        let bucket = self.clone();
+        let mut put = async move { timed(size, bucket.0.store.put(&path, payload)).await }.boxed();
+        if matches!(self.0.backend, Backend::S3) && size > MAX_INLINE_CHECKSUM_BYTES {
+            // The first poll computes the checksum.
+            put = blocking(move || match (&mut put).now_or_never() {
+                Some(result) => std::future::ready(result).boxed(),
+                None => put,
+            })
+            .await?;
+        }
+        self.request(Operation::Put, put).await?;
         self.0.counters.lock().written_bytes += size;
+        Ok(())
+    }
+
+    pub(crate) async fn verify(&self, key: &str, parts: Vec<Bytes>) -> Result<(), BucketError> {
+        let path = path(key)?;
+        let size = parts.iter().map(|part| part.len() as u64).sum();
         self.request(Operation::Get, async {
             let stored = timed(0, self.0.store.get(&path)).await?;
             let is_equal = stored.meta.size == size && timed(size, has_contents(stored, parts)).await?;
@@ -208,14 +231,11 @@ impl Bucket {
 impl From<object_store::Error> for BucketError {
     fn from(error: object_store::Error) -> Self {
         use object_store::Error::{NotFound, PermissionDenied, Unauthenticated};
-        // A proxy without a route to the service also responds with 404, which is no evidence about the object.
-        let is_about_object = |cause: String| !cause.contains("NoSuchBucket") && !cause.contains(NO_ERROR_CODE);
         match error {
-            NotFound { path, source } if is_about_object(source.to_string()) => Self::Missing(path),
+            // The HTTP client passes on no other 404 than `ErrorCode::NoSuchKey`.
+            NotFound { path, .. } => Self::Missing(path),
             // The source has the URL. The path of a failed deletion consists of up to 1,000 keys.
-            NotFound { source, .. } | PermissionDenied { source, .. } | Unauthenticated { source, .. } => {
-                Self::unavailable(source)
-            }
+            PermissionDenied { source, .. } | Unauthenticated { source, .. } => Self::unavailable(source),
             error => Self::unavailable(error),
         }
     }

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use warren_memory::Budget;
 
 use crate::BucketError::{Damaged, Missing, Unavailable};
-use crate::{Bucket, BucketSettings};
+use crate::{Bucket, BucketSettings, ProbeError};
 
 type Requests = Arc<Mutex<String>>;
 
@@ -88,7 +88,13 @@ fn unusable_settings_are_rejected() {
 
 #[tokio::test]
 async fn errors_are_classified_and_contain_no_credentials() {
-    for (status, code) in [(403, "SignatureDoesNotMatch"), (404, "NoSuchBucket"), (404, "NoSuchKey")] {
+    for (status, code) in [
+        (403, "SignatureDoesNotMatch"),
+        (400, "KMS.DisabledException"),
+        (404, "NoSuchBucket"),
+        (404, "NoSuchAccessPoint"),
+        (404, "NoSuchKey"),
+    ] {
         let document = format!("<Error><Code>{code}</Code><AWSAccessKeyId>hidden</AWSAccessKeyId></Error>");
         let (settings, _) = serve(status, &document, None).await;
         match open(&settings).unwrap().get("a").await.unwrap_err() {
@@ -179,4 +185,95 @@ async fn the_servers_certificate_is_verified() {
     };
     assert_eq!(get(own.cert.pem()).await.unwrap(), "stored");
     assert!(get(other.cert.pem()).await.unwrap_err().to_string().contains("certificate"));
+}
+
+#[tokio::test]
+async fn uploads_have_the_checksum_that_object_lock_requires() {
+    for (contents, checksum) in [
+        ("abc".to_owned(), "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0="),
+        ("a".repeat(1_000_000), "zcduXJkU+5KBocfihNc+Z/GAmkiklyAOBG05zMcRLNA="),
+    ] {
+        let (settings, requests) = serve(200, "", None).await;
+        open(&settings).unwrap().write("a", vec![contents.into()]).await.unwrap();
+        assert!(requests.lock().contains(&format!("x-amz-checksum-sha256: {checksum}")));
+    }
+}
+
+#[tokio::test]
+async fn a_probe_names_the_failed_operation_and_leaves_nothing_behind() {
+    let refusing = open(&serve(403, "", None).await.0).unwrap();
+    assert!(matches!(refusing.probe(1).await, Err(ProbeError::Write(_))));
+    let (settings, requests) = serve(200, "other contents", None).await;
+    assert!(matches!(open(&settings).unwrap().probe(1).await, Err(ProbeError::Read(_))));
+    assert!(requests.lock().contains("POST /name?delete"));
+
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    open(&BucketSettings { url, ..BucketSettings::default() }).unwrap().probe(1).await.unwrap();
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
+
+const CONTAINER_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN";
+const CONTAINER_TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
+const CONTAINER_KEYS: &str = r#"{"AccessKeyId": "task", "SecretAccessKey": "hidden", "Token": "session"}"#;
+
+/// The bucket's server also stands in for the instance metadata service, so a fallback stays on loopback.
+async fn open_on_platform(variables: &[(&str, &str)]) -> std::io::Result<(Bucket, Requests)> {
+    let (mut settings, requests) = serve(200, "", None).await;
+    settings.instance_credentials = true;
+    let variable = |name: &str| match name {
+        "AWS_EC2_METADATA_SERVICE_ENDPOINT" => settings.endpoint.clone(),
+        _ => variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()),
+    };
+    Ok((Bucket::open_in(&settings, &Budget::default(), &variable)?, requests))
+}
+
+#[tokio::test]
+async fn container_credentials_work_with_each_kind_of_token() {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, "proof\n").unwrap();
+    for token in [Some((CONTAINER_TOKEN, "proof")), Some((CONTAINER_TOKEN_FILE, file.path().to_str().unwrap())), None] {
+        let (agent, fetches) = serve(200, CONTAINER_KEYS, None).await;
+        let mut variables = vec![(CONTAINER_URI, agent.endpoint.as_deref().unwrap())];
+        variables.extend(token);
+        let (bucket, requests) = open_on_platform(&variables).await.unwrap();
+        bucket.get("a").await.unwrap();
+        assert!(requests.lock().contains("Credential=task/"));
+        assert_eq!(fetches.lock().contains("authorization: proof\r"), token.is_some());
+    }
+}
+
+#[tokio::test]
+async fn container_credentials_are_renewed_early_and_used_until_they_expire() {
+    let file = NamedTempFile::new().unwrap();
+    let (agent, fetches) = serve(200, CONTAINER_KEYS, None).await;
+    let variables =
+        [(CONTAINER_URI, agent.endpoint.as_deref().unwrap()), (CONTAINER_TOKEN_FILE, file.path().to_str().unwrap())];
+    let (bucket, _) = open_on_platform(&variables).await.unwrap();
+    let get_after = async |seconds| {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+        bucket.get("a").await.map(|_| fetches.lock().matches("GET /").count())
+    };
+    assert_eq!([get_after(0).await, get_after(100).await, get_after(300).await], [Ok(1), Ok(1), Ok(2)]);
+    drop(file);
+    assert_eq!(get_after(400).await, Ok(2));
+    assert!(get_after(400).await.is_err());
+}
+
+#[tokio::test]
+async fn an_unusable_identity_never_falls_back_to_the_instances_role() {
+    for name in [CONTAINER_URI, CONTAINER_TOKEN, CONTAINER_TOKEN_FILE, "AWS_WEB_IDENTITY_TOKEN_FILE"] {
+        assert!(open_on_platform(&[(name, "value")]).await.is_err(), "{name}");
+    }
+    for (status, body) in [(401, CONTAINER_KEYS), (200, "\"hidden\""), (200, &CONTAINER_KEYS.replace("task", "\\n"))] {
+        let agent = serve(status, body, None).await.0.endpoint.unwrap();
+        let (bucket, requests) =
+            open_on_platform(&[(CONTAINER_URI, &agent), (CONTAINER_TOKEN, "hidden")]).await.unwrap();
+        let error = bucket.get("a").await.unwrap_err().to_string();
+        assert!(error.contains("the container's credentials") && !error.contains("hidden"), "{error}");
+        assert_eq!(*requests.lock(), "");
+    }
 }

@@ -34,9 +34,18 @@ export function look() {
   return looking;
 }
 
+/** @param {{alarms?: string[]}} node */
+const hasArchiveAlarm = ({ alarms }) => alarms?.some((alarm) => alarm.startsWith('archive:'));
+
+/** The error behind a node's archive alarm, if it is known. @param {any} archive @param {string} name */
+const archiveError = (archive, name) =>
+  archive?.nodes.find((/** @type {any} */ node) => node.name === name)?.error ?? archive?.conflict ?? archive?.error;
+
 async function now() {
   const [view, unwell, site] = await Promise.all([cluster(), get('unwell'), may.watch() && or(get('standby'), null)]);
-  const seen = { view, findings: findings(view, unwell.queues, unwell.links, site) };
+  // Alarms are public, so they omit the bucket's error.
+  const archive = may.watch() && view.nodes.some(hasArchiveAlarm) ? await or(get('archive'), null) : null;
+  const seen = { view, findings: findings(view, unwell.queues, unwell.links, site, archive) };
   window.dispatchEvent(new CustomEvent('health', { detail: seen }));
   return seen;
 }
@@ -80,8 +89,11 @@ function standby({ role, other, lag, problems }) {
 /** "1 queue has", "2 queues have". @param {{count: number}} queues */
 const queuesHave = (queues) => count(queues.count, 'queue has', 'queues have');
 
-/** @param {any} view @param {any} unwell @param {any[]} broken disconnected links @param {any} site @returns {Finding[]} */
-function findings(view, unwell, broken, site) {
+/**
+ * @param {any} view @param {any} unwell @param {any[]} broken disconnected links @param {any} site
+ * @param {any} archive @returns {Finding[]}
+ */
+function findings(view, unwell, broken, site, archive) {
   const found = site ? standby(site) : [];
   const add = (/** @type {Finding['level']} */ level) => (/** @type {Child} */ summary, /** @type {Child} */ advice) =>
     found.push({ level, summary, advice });
@@ -123,7 +135,8 @@ function findings(view, unwell, broken, site) {
         );
       else if (kind === 'standby-stalled')
         bad(`Standby replication is stalled on ${node.name}`, `A takeover would lose data: ${more}.`);
-      else if (kind === 'archive') warn(`Archiving fails on ${node.name}`, `Cause: ${more}.`);
+      else if (kind === 'archive')
+        warn(`Archiving fails on ${node.name}`, `Cause: ${archiveError(archive, node.name) ?? more}.`);
       else if (kind === 'max-lag')
         warn(
           'Publishers are throttled by backup lag',
