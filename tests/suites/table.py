@@ -209,6 +209,8 @@ SOAK = [
           ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
     Suite("outbox-examples", "The outbox examples in Python, Go and Node, with the standalone relay", "python delivery examples",
           [Unittest("outbox.examples")], after=WITH_PROGRAMS),
+    Suite("outbox-databases", "The relay on PostgreSQL, PgBouncer, MariaDB and MySQL: faults, and 200,000 rows (needs micromamba)",
+          "python delivery", [Unittest("outbox.deployments")], after=WITH_PROGRAMS),
     Suite("new-project", "The first program of docs/applications/rust.md, in a project outside the repository", "build",
           ['tests/delivery-drill/new-project.sh "$WARREN"']),
     dataclasses.replace(cargo("soak-simulations", "The simulations with many seeds (SEEDS=20000)",
@@ -288,6 +290,7 @@ SLICES = [
     ("kafka-drill", "mqtt-drill", "docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-restores", "archive-capacity", "archive-chaos"),
+    ("outbox-databases",),
     ("soak-memory",),
 ]
 

@@ -23,7 +23,8 @@ pub(super) struct Args {
     /// The number of faults and operations per seed.
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(..=10_000))]
     steps: u32,
-    /// One of three-nodes, five-nodes, witness, primary-backup, sites and standby. [default: chosen by the seed]
+    /// One of three-nodes, five-nodes, witness, primary-backup, sites and standby, or single-node for disasters.
+    /// [default: chosen by the seed]
     #[arg(long, value_name = "NAME", value_parser = named::<Topology>)]
     topology: Option<Topology>,
     /// Any of queues, idle, large, features, limits, stomp, amqp10, stream, kafka, mqtt and archive, which adds a bucket
@@ -33,6 +34,9 @@ pub(super) struct Args {
     /// Instead of random steps, inject each partial failure into each role.
     #[arg(long, requires = "topology", conflicts_with_all = ["seeds", "steps", "replay", "upgrade_from"])]
     partial_failures: bool,
+    /// Inject faults that lose messages, and compare restores from a bucket with the queues' past contents.
+    #[arg(long, conflicts_with_all = ["workloads", "partial_failures", "replay", "upgrade_from"])]
+    disasters: bool,
     /// Run the schedule in this file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "seeds", "steps", "topology", "workloads"])]
     replay: Option<PathBuf>,
@@ -68,8 +72,13 @@ impl Args {
         }
         let (first, upgrades) = (self.seed.unwrap_or_else(Schedule::random_seed), self.upgrade_from.is_some());
         let generate = move |nth| {
-            Schedule::generate(first.wrapping_add(nth), self.steps as usize, self.topology, &self.workloads, upgrades)
+            let seed = first.wrapping_add(nth);
+            if self.disasters {
+                return Schedule::generate_disasters(seed, self.steps as usize, self.topology);
+            }
+            Schedule::generate(seed, self.steps as usize, self.topology, &self.workloads, upgrades)
         };
+        generate(0).checked()?;
         if self.partial_failures {
             return Ok(Box::new(std::iter::once(generate(0).with_all_partial_failures()?)));
         }

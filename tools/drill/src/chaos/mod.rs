@@ -4,11 +4,13 @@
 //! - `run`: executes a schedule, with `faults`, `fork`, `partial` and `operations` on a `site`; `relay`: the network between sites
 //! - `scenarios`: sequences of faults that test the automatic remedies; `placement`: checks copies and leaders
 //! - `archive`: the bucket, its faults, and the restore to a random time
+//! - `disasters`: runs whose faults lose messages, with exact restores
 //! - `goals`: the effects that operations must have
 //! - `workload`: the clients; `ledger`: checks what they saw; `verify`: compares replicas; `checks`: all other checks
 
 mod archive;
 mod checks;
+mod disasters;
 mod faults;
 mod fork;
 mod goals;
@@ -97,7 +99,7 @@ impl Chaos {
             steps: run.applied,
             evidence: run.sites.iter().flat_map(|site| site.evidence.clone()).collect(),
             skipped: run.skipped.clone(),
-            confirmed: run.flows.iter().map(|running| running.ledger.lock().confirmed().count()).sum(),
+            confirmed: run.confirmed(),
             seconds: begin.elapsed().as_secs(),
             failure,
             schedule: None,

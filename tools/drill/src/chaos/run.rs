@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use warren_http_client::model::SitesView;
 
-use super::Chaos;
 use super::archive::{self, Archive};
 use super::ledger::Ledger;
 use super::operations::{Backup, MAX_NODES};
@@ -18,6 +17,7 @@ use super::schedule::{Action, Schedule, Step};
 use super::site::{Site, has_option, supports};
 use super::topology::Topology;
 use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound, spilled};
+use super::{Chaos, disasters};
 use crate::local::{Disk, Facility, Setup};
 use crate::{Damage, DrillError, FaultError, Local};
 
@@ -49,6 +49,8 @@ pub(super) struct Run<'a> {
     pub(super) executed: usize,
     /// The number of faults and operations that applied.
     pub(super) applied: usize,
+    /// The number of confirmed messages that belong to no flow.
+    pub(super) confirmed_by_steps: usize,
     /// The facilities that this machine lacks, with the reasons.
     pub(super) missing: Vec<(Facility, String)>,
     /// The faults and checks that could not run, with the reasons.
@@ -139,11 +141,14 @@ impl<'a> Run<'a> {
             witness: topology.has_witness(),
             namespaces: MAX_NODES,
             disk: Some(Disk::Image(DISK_SIZE)),
-            clocks: schedule.step.iter().any(|step| step.action == Action::JumpClock),
+            clocks: schedule.step.iter().any(|step| step.facility() == Some(Facility::Clocks)),
             slow_syncs: schedule.step.iter().any(|step| step.facility() == Some(Facility::SlowSyncs)),
             program: chaos.upgrade_from.as_ref().unwrap_or(&chaos.program).clone(),
             ..chaos.plain_setup(topology.nodes())
         };
+        if schedule.disasters {
+            setup = Setup { namespaces: 0, disk: None, all_protocols: false, ..setup };
+        }
         let missing = setup.fit_to_machine();
         if topology.sites().len() > 1 {
             // Routes between two networks of namespaces would change this machine's own network.
@@ -188,6 +193,9 @@ impl<'a> Run<'a> {
             flows.extend(between_sites());
         }
         flows.extend(spills.then(spilled));
+        if schedule.disasters {
+            flows.clear();
+        }
         let running = |(number, flow): (u32, Flow)| {
             let copies = flow.readers.iter().map(|reader| reader.copy + 1).max().unwrap_or(1);
             let ledger = Ledger::new(number, flow.guarantees, copies);
@@ -206,6 +214,7 @@ impl<'a> Run<'a> {
             spills,
             executed: 0,
             applied: 0,
+            confirmed_by_steps: 0,
             missing,
             skipped: skipped.into_iter().collect(),
         })
@@ -213,6 +222,9 @@ impl<'a> Run<'a> {
 
     /// Executes the whole schedule and all checks.
     pub(super) fn execute(&mut self) -> Result<(), DrillError> {
+        if self.schedule.disasters {
+            return disasters::execute(self);
+        }
         self.provision()?;
         self.settle()?;
         let baseline = self.usage();
@@ -251,6 +263,12 @@ impl<'a> Run<'a> {
             self.settle()?;
         }
         self.finish(&baseline)
+    }
+
+    /// The number of confirmed messages.
+    pub(super) fn confirmed(&self) -> usize {
+        let of_flows: usize = self.flows.iter().map(|running| running.ledger.lock().confirmed().count()).sum();
+        of_flows + self.confirmed_by_steps
     }
 
     fn step(&mut self, step: &Step) -> Result<bool, DrillError> {

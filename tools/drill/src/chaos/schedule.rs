@@ -33,6 +33,9 @@ pub struct Schedule {
     pub topology: Topology,
     /// The workloads, which all run at the same time.
     pub workloads: Vec<Workload>,
+    /// Whether the steps may lose messages, and restores are checked instead of deliveries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) disasters: bool,
     /// The nodes' configuration options.
     pub(super) settings: BTreeMap<String, String>,
     #[serde(default)]
@@ -57,7 +60,7 @@ impl Step {
         match self.action {
             Action::Isolate | Action::Cut => Some(Facility::Network),
             Action::PowerLoss | Action::PowerLossAll | Action::FillDisk | Action::FailDisk => Some(Facility::Disks),
-            Action::JumpClock => Some(Facility::Clocks),
+            Action::JumpClock | Action::JumpAllClocks => Some(Facility::Clocks),
             Action::PartialFailure | Action::MovingFailure | Action::FlappingFailure | Action::CrashDuringBypass => {
                 Some(partial::Kind::of(self).facility())
             }
@@ -107,6 +110,14 @@ pub(super) enum Action {
     Wipe,
     RestoreMajority,
 
+    LoseOnlyReplica,
+    ElectStaleReplica,
+    StallQueue,
+    RollBackNode,
+    RollBackAll,
+    Recover,
+    JumpAllClocks,
+
     Declare,
     Import,
     Policy,
@@ -155,6 +166,17 @@ impl Action {
         Self::Wipe,
         Self::RestoreMajority,
     ];
+    const DISASTERS: [Self; 7] = [
+        Self::LoseOnlyReplica,
+        Self::ElectStaleReplica,
+        Self::StallQueue,
+        Self::RollBackNode,
+        Self::RollBackAll,
+        Self::Recover,
+        Self::JumpAllClocks,
+    ];
+    /// The other faults of a schedule with disasters.
+    const BETWEEN_DISASTERS: [Self; 4] = [Self::Kill, Self::KillAll, Self::StopAll, Self::BucketOutage];
     const OPERATIONS: [Self; 13] = [
         Self::Declare,
         Self::Import,
@@ -189,7 +211,16 @@ impl Action {
             Self::Upgrade => upgrades,
             Self::RestoreMajority => topology == Topology::ThreeNodes,
             damage if Self::DAMAGE.contains(&damage) => topology.confirms_on_two_disks(),
-            _ => true,
+            other => !Self::DISASTERS.contains(&other),
+        }
+    }
+
+    fn fits_disasters(self, topology: Topology) -> bool {
+        match self {
+            Self::LoseOnlyReplica | Self::ElectStaleReplica | Self::StallQueue | Self::RollBackNode | Self::Kill => {
+                topology != Topology::SingleNode
+            }
+            other => Self::DISASTERS.contains(&other) || Self::BETWEEN_DISASTERS.contains(&other),
         }
     }
 
@@ -227,7 +258,7 @@ impl Schedule {
         upgrades: bool,
     ) -> Self {
         let random = &mut StdRng::seed_from_u64(seed.into());
-        let topology = topology.unwrap_or(Topology::ALL[random.random_range(0..Topology::ALL.len())]);
+        let topology = topology.unwrap_or(Topology::REDUNDANT[random.random_range(0..Topology::REDUNDANT.len())]);
         let mut subset: Vec<Workload> =
             Workload::LOCAL.into_iter().filter(|it| random.random_ratio(2, 3) || *it == Workload::Idle).collect();
         subset.extend((seed.is_multiple_of(ARCHIVING_SEEDS) && !upgrades).then_some(Workload::Archive));
@@ -280,7 +311,26 @@ impl Schedule {
                 open_faults = 0;
             }
         }
-        Self { seed, topology, workloads, settings, step }
+        Self { seed, topology, workloads, disasters: false, settings, step }
+    }
+
+    /// Generates `steps` faults, most of which lose messages. Unless the topology is given, even seeds have three nodes
+    /// and odd seeds have one.
+    #[must_use]
+    pub fn generate_disasters(seed: u32, steps: usize, topology: Option<Topology>) -> Self {
+        let topology = topology.unwrap_or([Topology::ThreeNodes, Topology::SingleNode][seed as usize % 2]);
+        let mut actions = [&Action::DISASTERS[..], &Action::BETWEEN_DISASTERS].concat();
+        actions.retain(|action| action.fits_disasters(topology));
+        let mut random = StdRng::seed_from_u64(seed.into());
+        let step = |_| Step {
+            action: actions[random.random_range(0..actions.len())],
+            site: 0,
+            node: random.random_range(0..60),
+            choice: random.random_range(0..1_000_000),
+            pause_ms: random.random_range(0..1000),
+        };
+        let empty = Self::generate(seed, 0, Some(topology), &[Workload::Archive], false);
+        Self { disasters: true, step: (0..steps).map(step).collect(), ..empty }
     }
 
     /// Replaces the steps by each partial failure in turn, on each role, followed by each scenario.
@@ -308,8 +358,25 @@ impl Schedule {
         toml::from_str::<Self>(text).map_err(|error| DrillError::Plan(error.to_string()))?.checked()
     }
 
-    fn checked(self) -> Result<Self, DrillError> {
-        let misfit = |step: &Step| step.site >= self.topology.sites().len() || !step.action.fits(self.topology, true);
+    /// Returns the schedule if it can run.
+    ///
+    /// # Errors
+    /// Its topology, workloads and steps do not fit each other.
+    pub fn checked(self) -> Result<Self, DrillError> {
+        let invalid = |reason: &str| Err(DrillError::Plan(reason.to_owned()));
+        if self.disasters && (self.topology.has_witness() || self.topology.sites().len() > 1) {
+            return invalid("disasters need the topology single-node, three-nodes or five-nodes");
+        }
+        if self.disasters && self.workloads != [Workload::Archive] {
+            return invalid("disasters need the workload 'archive', and no other");
+        }
+        if !self.disasters && self.topology == Topology::SingleNode {
+            return invalid("the topology single-node needs --disasters");
+        }
+        let fits = |action: Action| {
+            if self.disasters { action.fits_disasters(self.topology) } else { action.fits(self.topology, true) }
+        };
+        let misfit = |step: &Step| step.site >= self.topology.sites().len() || !fits(step.action);
         let faults_bucket = self.step.iter().any(|step| Action::BUCKET_FAULTS.contains(&step.action));
         match (1..).zip(&self.step).find(|(_, step)| misfit(step)) {
             Some((number, Step { action, site, .. })) => Err(DrillError::Plan(format!(
@@ -375,6 +442,17 @@ mod tests {
         let steps: Vec<Step> = (0..60).flat_map(|seed| Schedule::generate(seed, 100, None, &[], true).step).collect();
         for action in [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat() {
             assert!(steps.iter().any(|step| step.action == action), "{action}");
+        }
+    }
+
+    #[test]
+    fn disasters_have_schedules_of_their_own() {
+        let [cluster, single] = [0, 1].map(|seed| Schedule::generate_disasters(seed, 100, None));
+        assert!(Action::DISASTERS.iter().all(|action| cluster.step.iter().any(|step| step.action == *action)));
+        assert!(Schedule { topology: single.topology, ..cluster.clone() }.checked().is_err());
+        for schedule in [cluster, single] {
+            assert_eq!(Schedule::parse(&schedule.to_toml()).unwrap(), schedule);
+            assert!(Schedule { disasters: false, ..schedule }.checked().is_err());
         }
     }
 

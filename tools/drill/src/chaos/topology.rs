@@ -37,6 +37,8 @@ pub enum Topology {
     Sites,
     /// An active site and its standby.
     Standby,
+    /// One node, only for disasters.
+    SingleNode,
 }
 
 /// The variable parts of a site's policies.
@@ -55,7 +57,8 @@ impl fmt::Display for Topology {
 }
 
 impl Topology {
-    pub(super) const ALL: [Self; 6] =
+    /// The topologies for runs without disasters.
+    pub(super) const REDUNDANT: [Self; 6] =
         [Self::ThreeNodes, Self::FiveNodes, Self::Witness, Self::PrimaryBackup, Self::Sites, Self::Standby];
 
     /// The names of its clusters.
@@ -65,7 +68,11 @@ impl Topology {
 
     /// The initial number of nodes per site.
     pub(super) const fn nodes(self) -> usize {
-        if matches!(self, Self::FiveNodes) { 5 } else { 3 }
+        match self {
+            Self::SingleNode => 1,
+            Self::FiveNodes => 5,
+            _ => 3,
+        }
     }
 
     pub(super) const fn has_witness(self) -> bool {

@@ -29,6 +29,8 @@ use crate::{DrillError, Evidence, FaultError, Local};
 
 /// The option that makes nodes upload often. Earlier releases lack it.
 pub(super) const INTERVAL: (&str, &str) = ("archive.interval", "1s");
+/// A restore ignores the acknowledgements of this many milliseconds before its time.
+pub(super) const SETTLE_MARGIN: u64 = 5000;
 const CREDENTIALS: &str = "credentials";
 /// The delays of requests in milliseconds.
 const DELAYS: [u64; 3] = [200, 1500, 6000];
@@ -62,7 +64,7 @@ impl Victims {
     }
 }
 
-fn rfc3339(milliseconds: u64) -> String {
+pub(super) fn rfc3339(milliseconds: u64) -> String {
     let time = DateTime::from_timestamp_millis(milliseconds.cast_signed());
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Millis, true)
 }
@@ -199,7 +201,7 @@ impl Run<'_> {
             bucket.lock().inject(fault);
             Evidence::collect(&step.action, timeout, &chaos.interrupts, || Ok(bucket.lock().observe()))
         };
-        let evidence = match inject(REQUEST_WAIT) {
+        let evidence = match inject(if self.schedule.disasters { chaos.timeout } else { REQUEST_WAIT }) {
             Err(FaultError::NoEffect { .. }) => {
                 self.settle()?;
                 inject(chaos.timeout)?

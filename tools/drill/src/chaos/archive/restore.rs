@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng};
 use warren_http_client::model::ArchiveView;
 use warren_replication::plural;
 
-use super::rfc3339;
+use super::{SETTLE_MARGIN, rfc3339};
 use crate::chaos::faults::MAX_JUMP;
 use crate::chaos::ledger::{Moment, now};
 use crate::chaos::run::Run;
@@ -18,8 +18,6 @@ use crate::{DrillError, Evidence};
 
 /// How far the cluster's time may differ from the drill's without clock faults, in milliseconds.
 const TOLERANCE: u64 = 500;
-/// A restore ignores the acknowledgements of this many milliseconds before its time.
-const SETTLE_MARGIN: u64 = 5000;
 
 /// A cluster with restored queues.
 pub(in crate::chaos) struct Restore {

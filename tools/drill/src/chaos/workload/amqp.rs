@@ -114,7 +114,7 @@ async fn send(
     Ok(())
 }
 
-pub(super) async fn next_event(connection: &mut Connection) -> Result<Event, ClientError> {
+pub(in crate::chaos) async fn next_event(connection: &mut Connection) -> Result<Event, ClientError> {
     loop {
         if let Some(event) = connection.next_event()? {
             return Ok(event);
@@ -224,7 +224,9 @@ pub(super) fn stream_offset(properties: &Bytes) -> Option<u64> {
     Properties::parse(properties).ok()?.headers()?.get("x-stream-offset")?.as_i64()?.try_into().ok()
 }
 
-pub(super) async fn next_delivery(connection: &mut Connection) -> Result<(basic::Deliver, Content), ClientError> {
+pub(in crate::chaos) async fn next_delivery(
+    connection: &mut Connection,
+) -> Result<(basic::Deliver, Content), ClientError> {
     loop {
         match next_event(connection).await? {
             Event::Delivery(deliver, content) => return Ok((deliver, content)),

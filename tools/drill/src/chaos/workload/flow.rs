@@ -15,7 +15,7 @@ use super::Endpoints;
 use crate::chaos::ledger::{Delivery, Guarantees, Ledger, Message};
 
 /// The timeout for connecting and for replies to requests. Confirms and deliveries have none, so that a stall shows.
-pub(super) const OPTIONS: ConnectOptions =
+pub(in crate::chaos) const OPTIONS: ConnectOptions =
     ConnectOptions { product: "warren chaos drill", name: None, heartbeat: 0, timeout: Duration::from_secs(10) };
 /// The pause between two batches of a publisher.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);

@@ -25,10 +25,10 @@ use tokio::task::JoinSet;
 use warren_amqp_client::Uri;
 use warren_http_client::Target;
 
-pub(super) use self::amqp::PREFETCH;
+pub(super) use self::amqp::{PREFETCH, next_delivery, next_event};
 pub(super) use self::archive::{OFFLOADED, restored};
 use self::flow::{Client, Phase, Session};
-pub(super) use self::flow::{Flow, Running};
+pub(super) use self::flow::{Flow, OPTIONS, Running};
 pub(super) use self::probe::{PROBE, probe};
 pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound, spilled};
 
