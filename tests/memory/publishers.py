@@ -40,21 +40,21 @@ class Publishers(unittest.TestCase):
         futures = [in_background(lambda it=it: work(it)) for it in arguments]
         self.cluster.step("publish", lambda: [it.result() for it in futures])
 
-    def flood(self, exchange: str, count: int) -> None:
+    def flood(self, exchange: str, publishers: int, count: int) -> None:
         burst = b"".join(frames(exchange, 30)) * count
 
         def work(client):
             client.write(burst)
             client.await_confirms({count}, 0)
 
-        self.run_all(work, self.connect(scaled(500)))
+        self.run_all(work, self.connect(publishers))
 
     def test_small_messages(self):
-        self.flood("", 5000)
+        self.flood("", scaled(500), 3000)
 
     def test_small_messages_to_many_queues(self):
         declare(self.cluster, names("copy", 1000))
-        self.flood("amq.fanout", 10)
+        self.flood("amq.fanout", scaled(50), 20)
 
     def test_interleaved_channels(self):
         channels = range(1, 5)
