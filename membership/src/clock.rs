@@ -5,9 +5,10 @@
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
-use warren_replication::types::{Clock, Moment};
+use warren_replication::types::{CLOCK_TOLERANCE, Clock, Moment};
 
 /// The current time on the protocol's clock.
 #[must_use]
@@ -55,7 +56,37 @@ pub(crate) fn system_origin() -> i64 {
 
 /// Sets the cluster's time, as its difference from [`now`] in microseconds.
 pub(crate) fn set_origin(origin: i64) {
-    ORIGIN.store(origin, Relaxed);
+    let mut jumps = JUMPS.lock();
+    let previous = ORIGIN.swap(origin, Relaxed);
+    if previous != 0 && previous.abs_diff(origin) / 1_000 > CLOCK_TOLERANCE {
+        if jumps.len() == MAX_JUMPS {
+            jumps.remove(0);
+        }
+        let at = now();
+        let [from, to] = [previous, origin].map(|origin| at.0.saturating_add_signed(origin) / 1_000);
+        jumps.push(Jump { at, from, to });
+    }
+}
+
+/// A change of the cluster's time by more than the tolerance of clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Jump {
+    /// When this process followed it.
+    pub at: Moment,
+    /// The time before the jump, in milliseconds since 1970.
+    pub from: u64,
+    /// The time after the jump.
+    pub to: u64,
+}
+
+const MAX_JUMPS: usize = 256;
+static JUMPS: Mutex<Vec<Jump>> = Mutex::new(Vec::new());
+
+/// Reads the clocks, together with the jumps between `moment` and that reading, oldest first.
+#[must_use]
+pub fn jumps_since(moment: Moment) -> (Clock, Vec<Jump>) {
+    let jumps = JUMPS.lock();
+    (read(), jumps.iter().filter(|jump| jump.at > moment).copied().collect())
 }
 
 /// Reads the wall clock through the C library. `rustix` would call the vDSO directly, where `libfaketime` cannot

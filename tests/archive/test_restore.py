@@ -10,7 +10,7 @@ import unittest
 
 import confluent_kafka
 import pika
-from tests.archive.backlogs import STREAM, await_restorable, consume, directory_of, numbers, publish
+from tests.archive.backlogs import STREAM, await_restorable, body, consume, directory_of, numbers, publish
 from tests.archive.s3 import S3
 from tests.kafka.harness import KafkaCluster
 from tests.remote.sites import Relay
@@ -148,6 +148,7 @@ class Restores(unittest.TestCase):
             copy = shutil.copytree(node.directory / "data", cluster.data / "copy")
             cluster.up()
             publish(node, "orders", [1])
+            undone = now()
             await_restorable(node)
             self.assertIsNone(node.get("/api/archive")["conflict"])
             node.stop()
@@ -166,6 +167,7 @@ class Restores(unittest.TestCase):
                 restore(node, at, "--from-cluster", choice, "--again")
                 found.append(drain(node, "orders"))
             self.assertCountEqual(found, [[0, 1], [0, 2]])
+            self.assertIn("contains 2 messages", restore(node, undone, "--check"))
             [directory] = re.findall(r"\w+/markers/\w+", node.get("/api/archive")["conflict"])
             for key in s3.objects(directory):
                 s3.delete(key)
@@ -188,7 +190,7 @@ class Restores(unittest.TestCase):
                     channel.queue_delete("brief")
             await_restorable(node)
             warning = "queue 'brief' in vhost '/' existed around that time"
-            self.assertIn(warning, restore(node, at, "--check"))
+            self.assertIn(warning, restore(node, at, "--check", status=1))
             self.assertIn(warning, restore(node, at, "--queue", "brief", status=1))
             self.assertNotIn("warning", restore(node, at, "--queue", "first", "--check") + restore(node, before, "--check"))
 
@@ -208,6 +210,36 @@ class Restores(unittest.TestCase):
                 s3.delete(key)
             eventually("replaced", lambda: node.attempt("restore", "--at", "latest", "--check").returncode == 0, interval=1)
             self.assertIn("contains 2 messages", restore(node, "latest", "--check"))
+
+    def test_a_topic_and_a_virtual_host_are_restored_under_other_names(self) -> None:
+        [node] = self.enterContext(Cluster(*s3.settings("renamed"), nodes=1)).nodes
+        archive(node)
+        with node.channel() as channel:
+            channel.exchange_declare("topic", durable=True)
+            for order in range(2):
+                node.declare(f"topic-{order}", STREAM)
+                channel.queue_bind(f"topic-{order}", "topic", str(order), {"x-stream-partition-order": order})
+                publish(node, f"topic-{order}", [order])
+        await_restorable(node)
+        self.assertIn("restored 2 of 2", restore(node, "latest", "--vhost", "/", "--into", "past"))
+        eventually("counted", lambda: node.get("/api/queues/past/topic-1")["ready"] == 1)
+        self.assertEqual(node.get("/api/policies/past"), [])
+        restore(node, "latest", "--queue", "topic", "--into", "copy")
+        node.publish("copy", "1", [body(2)], confirm=True)
+        self.assertEqual(consume(node, "copy-1", 2, start="first"), [1, 2])
+
+    def test_the_proof_reports_a_lost_object_until_it_is_back(self) -> None:
+        [node] = self.enterContext(Cluster(*s3.settings("proof"), "archive.proof-interval=200ms", nodes=1)).nodes
+        archive(node)
+        publish(node, "first", [0])
+        await_restorable(node)
+        [key] = [key for key, size in s3.objects("proof/").items() if "/entries/" in key and size > 10_000]
+        contents = s3.get(key)
+        s3.delete(key)
+        eventually("failed", lambda: "warren_archive_proof_failed 1" in node.text("/metrics"), interval=0.2)
+        self.assertRegex(node.warren("status"), "restore proof: failed .* queue 'first'")
+        s3.put(key, contents)
+        eventually("passed", lambda: "1 of 1 queues verified" in node.warren("status"), interval=0.2)
 
     def test_manifests_expire_with_the_window(self) -> None:
         with Cluster(*s3.settings("window", restore_window="2s"), nodes=1) as cluster:
@@ -268,7 +300,9 @@ class SameCluster(unittest.TestCase):
             at = now()
             channel.queue_delete("hasty")
         await_restorable(self.node)
-        self.assertIn("is complete only up to", restore(self.node, at, "--queue", "hasty"))
+        self.assertIn("may lack the changes from", restore(self.node, at, "--queue", "hasty", status=1))
+        report = self.node.report("restore", "--at", at, "--queue", "hasty", "--allow-incomplete")
+        self.assertEqual((report["complete"], [gap["name"] for gap in report["archive"]["gaps"]]), (False, ["hasty"]))
         self.assertEqual(drain(self.node, "hasty"), [0, 1])
 
     def test_a_message_that_has_just_left_is_restored(self) -> None:
@@ -323,6 +357,26 @@ class SameCluster(unittest.TestCase):
         command = [WARREN, "restore", "--at", at, "--queue", "uncounted", "--node", f"http://127.0.0.1:{relay.port}"]
         self.assertIn("restored an unknown number of 2", subprocess.run(command, check=False, capture_output=True, text=True).stdout)
         self.assertIn("2 already restored", restore(self.node, at, "--queue", "uncounted"))
+
+    def test_a_copy_is_isolated_from_its_original(self) -> None:
+        node = self.node
+        node.declare("source", {"x-dead-letter-exchange": "amq.fanout"})
+        with node.channel() as channel:
+            channel.queue_bind("source", "amq.direct", "key")
+        publish(node, "source", range(3))
+        await_restorable(node)
+        for restored in (3, 0):
+            self.assertIn(f"restored {restored} of 3", restore(node, "latest", "--queue", "source", "--into", "look"))
+        node.publish("amq.direct", "key", [body(3)], confirm=True)
+        self.assertNotIn("x-dead-letter-exchange", node.running_queue("look")["arguments"])
+        self.assertEqual((drain(node, "look"), drain(node, "source")), ([0, 1, 2], [0, 1, 2, 3]))
+        restore(node, "latest", "--into", "look", status=2)
+        restore(node, "latest", "--queue", "source", "--into", "source", status=2)
+
+    def test_times_are_accepted_as_people_write_them(self) -> None:
+        for text in ("2001-02-03 04:05:00 UTC", "2001-02-03T06:05:00.000+0200", "2001-02-03 03:05 -01:00", "2001-02-03t04:05z"):
+            self.assertIn("2001-02-03T04:05:00.000Z is before", restore(self.node, text, status=1))
+        self.assertIn("with its zone", restore(self.node, "2001-02-03 04:05", status=2))
 
     def test_invalid_requests_are_explained(self) -> None:
         self.assertIn("in the future", restore(self.node, "2999-01-01T00:00:00Z", status=1))

@@ -191,6 +191,7 @@ class Backlogs(unittest.TestCase):
             requests = [re.sub(r"start-after=[^&]*", "", it) for it in requests]
             return {(name, it.split()[0]) for it in requests for name, directory in directories.items() if directory in it}
 
+        eventually("proven", lambda: self.node.get("/api/archive")["proof"])
         self.assertIn(("idle-local", "PUT"), new_requests())
         survivor = self.cluster.others(leader)[0]
         with self.killed(leader):

@@ -28,6 +28,8 @@ pub struct ArchiveConfig {
     pub object_size: Size,
     /// How far back a restore can go.
     pub restore_window: Period,
+    /// The time between two checks that the latest point can be restored.
+    pub proof_interval: Period,
 }
 
 impl Default for ArchiveConfig {
@@ -42,6 +44,7 @@ impl Default for ArchiveConfig {
             interval: Period::secs(60),
             object_size: Size::mib(16),
             restore_window: Period::secs(7 * 86_400),
+            proof_interval: Period::secs(600),
         }
     }
 }
@@ -80,6 +83,7 @@ impl ArchiveConfig {
         );
         let intervals = Period::millis(100)..=Period::secs(86_400);
         expect(intervals.contains(&self.interval), "archive.interval", "expected 100ms to 1d");
+        expect(intervals.contains(&self.proof_interval), "archive.proof-interval", "expected 100ms to 1d");
         expect((4 << 10..=32 << 20).contains(&self.object_size.get()), "archive.object-size", "expected 4KiB to 32MiB");
         let windows = Period::secs(1)..=Period::secs(36_500 * 86_400);
         expect(windows.contains(&self.restore_window), "archive.restore-window", "expected 1s to 36500d");

@@ -36,6 +36,9 @@ fn cause(node: &Node, backups: &Backups) -> Option<&'static str> {
     if view.nodes.iter().any(|row| row.name == node.config.node.name && row.error.is_some()) {
         return Some("the bucket cannot be updated (see `warren status`)");
     }
+    if view.proof.is_some_and(|proof| proof.error.is_some()) {
+        return Some("the bucket lacks objects that a restore needs (see `warren status`)");
+    }
     let conflict = view.conflict.map(|_| "a copy of this cluster uses the bucket (see `warren status`)");
     conflict.or(view.error.map(|_| "the restorable point does not advance (see `warren status`)"))
 }

@@ -306,6 +306,7 @@ pub(super) fn archiver(config: &Config) -> warren_archive::Settings {
         interval: config.archive.interval.get(),
         object_size: config.archive.object_size.get(),
         restore_window: config.archive.restore_window.get(),
+        proof_interval: config.archive.proof_interval.get(),
     }
 }
 

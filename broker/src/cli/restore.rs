@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use warren_backup_files::{Files, Manifest, Originals, Past, QueueOutcome, Restore, Scope, Shortfalls, Source, Unread};
+use warren_backup_files::{
+    Files, Gap, Manifest, Originals, Past, QueueOutcome, Redirected, Restore, Scope, Shortfalls, Source, Unread,
+};
 use warren_replication::plural;
 
 use super::backup::{bar, moment};
@@ -16,11 +18,12 @@ const SHORT_LIVED: &str = "existed around that time, but was deleted before the 
 /// Brings messages and definitions of a backup back to a new or existing cluster, and
 /// says what is missing. Interrupted, it can be run again: nothing comes back twice.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("selection").args(["vhost", "queue"]).multiple(true))]
 pub(super) struct Args {
     /// A directory or .tar file written by `warren backup`.
     #[arg(required_unless_present = "at", conflicts_with_all = ["at", "from_cluster"])]
     from: Option<PathBuf>,
-    /// Restore the state at this time from the node's bucket: RFC 3339, such as 2026-05-04T09:30:00Z, or `latest`.
+    /// Restore the state at this time from the node's bucket: a time with its zone, such as 2026-05-04T09:30:00Z, or `latest`.
     #[arg(long, value_name = "TIME", value_parser = parse_point)]
     at: Option<Point>,
     /// The cluster to restore from, if the bucket has several.
@@ -32,6 +35,12 @@ pub(super) struct Args {
     /// Restore this queue or topic only. Its virtual host is / unless --vhost is given.
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
+    /// Restore into this queue or topic, or without --queue into this virtual host. The original stays unchanged.
+    #[arg(long, value_name = "NAME", requires = "selection", conflicts_with = "check", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    into: Option<String>,
+    /// Exit with 0 even if the backup lacks messages of the selected queues. Failed requests remain errors.
+    #[arg(long)]
+    allow_incomplete: bool,
     /// Verify the backup and show its contents without restoring it.
     #[arg(long, conflicts_with_all = ["again", "messages_only"])]
     check: bool,
@@ -54,7 +63,7 @@ struct Point(Option<u64>);
 
 fn parse_point(text: &str) -> Result<Point, &'static str> {
     match parse_time(text) {
-        None if text != "latest" => Err("expected a time such as 2026-05-04T09:30:00Z, or `latest`"),
+        None if text != "latest" => Err("expected a time with its zone, such as 2026-05-04T09:30:00Z, or `latest`"),
         time => Ok(Point(time)),
     }
 }
@@ -62,6 +71,8 @@ fn parse_point(text: &str) -> Result<Point, &'static str> {
 /// The result of a restore.
 #[derive(Debug, Default, Serialize)]
 struct Summary {
+    /// Whether all selected queues are complete up to the requested time.
+    complete: bool,
     /// Notes from the import of definitions.
     definitions: Vec<String>,
     queues: Vec<QueueOutcome>,
@@ -74,6 +85,24 @@ struct Summary {
     /// Set in a restore from a bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     archive: Option<Shortfalls>,
+}
+
+impl Summary {
+    /// Whether this attempt has left out something that the backup may have.
+    fn has_failed(&self) -> bool {
+        self.queues.iter().any(|queue| queue.error.is_some()) || self.archive.iter().any(|it| it.has_failed)
+    }
+
+    /// Whether the backup lacks something. Queues that no policy archived count only if they are selected by name.
+    fn has_gaps(&self, scope: &Scope) -> bool {
+        let has_shortfalls = |it: &Shortfalls| {
+            let lacks_named_queue = scope.queue.is_some() && !it.unarchived.is_empty();
+            lacks_named_queue || !(it.errors.is_empty() && it.gaps.is_empty() && it.short_lived.is_empty())
+        };
+        self.queues.iter().any(|queue| !queue.missing.is_empty())
+            || !self.unread.is_empty()
+            || self.archive.iter().any(has_shortfalls)
+    }
 }
 
 fn restore_of<'a>(args: &Args, source: &'a dyn Files, client: Option<&'a Client>, manifest: &Manifest) -> Restore<'a> {
@@ -91,6 +120,8 @@ struct Selection {
 }
 
 fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection, CliError> {
+    // A copy needs all partitions, and the archive may have messages that an existing partition has lost.
+    let client = client.filter(|_| args.into.is_none() && args.from.is_some());
     let select = |source: &dyn Files, manifest: &mut Manifest, origin: &str, hint: Option<String>| {
         let restore = restore_of(args, source, client, manifest);
         let skipped = restore.select(&mut manifest.queues, scope)?;
@@ -110,22 +141,32 @@ fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection
     let mut past = Past::open(Client::new(&args.target), args.from_cluster.as_deref(), args.at.and_then(|at| at.0))?;
     let mut manifest = past.manifest();
     let origin = format!("the archive of cluster '{}' at {}", manifest.cluster, moment(manifest.time));
-    let short_lived = past.short_lived(scope);
-    let hint = short_lived.first().map(|queue| format!("{queue} {SHORT_LIVED}"));
+    let hint = past.short_lived(scope, &[]).first().map(|queue| format!("{queue} {SHORT_LIVED}"));
     let mut summary = select(&past, &mut manifest, &origin, hint)?;
+    let short_lived = past.short_lived(scope, &manifest.queues);
     let shortfalls = summary.archive.insert(Shortfalls { short_lived, ..past.load(&mut manifest.queues, args.jobs) });
     if manifest.queues.is_empty() && summary.skipped.is_empty() && shortfalls.errors.is_empty() {
         shortfalls.errors.push(format!("{origin} has no messages of the selected queues"));
+        shortfalls.has_failed = true;
     }
     Ok(Selection { source: Box::new(past), manifest, origin, summary })
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    let scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
+    let mut scope = Scope::new(args.vhost.as_ref(), args.queue.as_ref());
+    if args.into.is_some() && args.into.as_ref() == args.queue.as_ref().or(args.vhost.as_ref()) {
+        return Err(CliError::Usage("--into needs another name than the original's".to_owned()));
+    }
     let client = (!args.check).then(|| Client::new(&args.target));
-    let Selection { source, manifest, origin, mut summary } = open(args, client.as_ref(), &scope)?;
+    let Selection { mut source, mut manifest, origin, mut summary } = open(args, client.as_ref(), &scope)?;
+    if let Some(into) = &args.into {
+        let redirected = Redirected::new(source, scope, into.clone());
+        manifest.queues.iter_mut().for_each(|queue| redirected.rename(queue));
+        scope = redirected.scope();
+        source = Box::new(redirected);
+    }
     let mut restore = restore_of(args, &*source, client.as_ref(), &manifest);
-    if !args.again {
+    if !args.again && args.into.is_none() {
         restore.find_originals(&manifest.queues, &scope)?;
     }
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
@@ -134,9 +175,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let bar = bar();
     summary.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));
     bar.finish_and_clear();
-    let is_whole = summary.queues.iter().all(|back| back.problem().is_none())
-        && summary.unread.iter().all(|it| it.earlier.is_some())
-        && summary.archive.iter().all(|it| it.errors.is_empty());
+    summary.complete = !summary.has_failed() && !summary.has_gaps(&scope);
+    let is_accepted = summary.complete || args.allow_incomplete && !summary.has_failed();
     output::show(&summary, |summary| {
         summary.definitions.iter().try_for_each(|says| output::say(says))?;
         if !summary.skipped.is_empty() {
@@ -152,15 +192,19 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             ))?;
         }
         summary.archive.iter().try_for_each(print_shortfalls)?;
-        print_outcomes(args, &origin, &summary.queues)
+        print_outcomes(args, &origin, &summary.queues)?;
+        if !is_accepted && !summary.has_failed() {
+            output::say("the result is incomplete, as described above; --allow-incomplete accepts that")?;
+        }
+        Ok(())
     })?;
-    Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn print_shortfalls(shortfalls: &Shortfalls) -> Result<(), CliError> {
-    let Shortfalls { errors, unarchived, ended, short_lived, earlier_offsets } = shortfalls;
+    let Shortfalls { errors, unarchived, gaps, short_lived, earlier_offsets, .. } = shortfalls;
     for queue in short_lived {
-        output::say(&format!("warning: {queue} {SHORT_LIVED}"))?;
+        output::say(&format!("{queue} {SHORT_LIVED}"))?;
     }
     for queue in earlier_offsets {
         output::say(&format!(
@@ -171,10 +215,11 @@ fn print_shortfalls(shortfalls: &Shortfalls) -> Result<(), CliError> {
     for queue in unarchived {
         output::say(&format!("warning: {queue} was not archived at that time, so only its definition is available"))?;
     }
-    for (queue, time) in ended {
+    for Gap { vhost, name, from, until, reason } in gaps {
+        let from = from.map_or_else(|| "its declaration".to_owned(), moment);
+        let until = moment(*until);
         output::say(&format!(
-            "warning: {queue} is complete only up to {}: a deletion, a policy change, a clock error or a lossy takeover followed",
-            moment(*time)
+            "queue '{name}' in vhost '{vhost}' may lack the changes from {from} to {until}: {reason}"
         ))?;
     }
     errors.iter().try_for_each(|error| output::say(error))

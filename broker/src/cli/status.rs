@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
 use warren_http_client::model::{
-    ArchiveView, BalanceView, ClusterView, ImbalanceRow, LinkRow, NodeRow, RebalanceState,
+    ArchiveProof, ArchiveView, BalanceView, ClusterView, ImbalanceRow, LinkRow, NodeRow, RebalanceState,
 };
 use warren_replication::plural;
 
@@ -119,6 +119,22 @@ fn archive_lines(archive: &ArchiveView) -> Vec<String> {
     let url = archive.url.as_deref().unwrap_or_default();
     let waiting = output::bytes(archive.nodes.iter().map(|node| node.unarchived_bytes).sum());
     let mut lines = vec![format!("archive: {point}; {waiting} to upload to {url}")];
+    lines.push(match &archive.proof {
+        None => "restore proof: none yet".to_owned(),
+        Some(ArchiveProof { point, error: Some(error), .. }) => format!("restore proof: failed for {point}: {error}"),
+        Some(ArchiveProof { point, age_seconds, verified_queues, queues, .. }) => {
+            format!(
+                "restore proof: passed for {point} ({age_seconds} s ago); {verified_queues} of {queues} queues verified"
+            )
+        }
+    });
+    if let Some(latest) = archive.latest_at.as_ref().filter(|_| archive.stalled_queues > 0) {
+        lines.push(format!("stalled queues: {}; all others are restorable up to {latest}", archive.stalled_queues));
+    }
+    for queue in &archive.stalled {
+        let point = queue.restorable_at.as_deref().unwrap_or("its first upload");
+        lines.push(format!("the archive of queue '{}' in vhost '{}' is stalled at {point}", queue.name, queue.vhost));
+    }
     lines.extend(archive.error.iter().map(|error| format!("the restorable point does not advance: {error}")));
     lines.extend(archive.conflict.iter().map(|conflict| format!("archive conflict: {conflict}")));
     for node in &archive.nodes {

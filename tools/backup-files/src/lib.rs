@@ -5,6 +5,7 @@
 //! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
 //! - `records`: reads messages; `lock`: one backup at a time; `earlier`: fills gaps from the previous backup
 //! - `past`: presents a past state in a bucket as a backup
+//! - `redirect`: presents a queue or virtual host under another name
 //! - `originals`: finds the messages that a restore must skip
 //! - `positions`: keeps restored groups from skipping messages
 //! - `subscriptions`: adapts the JMS subscriptions of earlier releases
@@ -20,6 +21,7 @@ mod parts;
 mod past;
 mod positions;
 mod records;
+mod redirect;
 mod restore;
 mod save;
 mod storage;
@@ -32,7 +34,8 @@ use warren_http_client::ClientError;
 
 pub use manifest::{Manifest, SavedFile, SavedQueue, Scope, Unread};
 pub use originals::Originals;
-pub use past::{Past, Shortfalls};
+pub use past::{Gap, Past, Shortfalls};
+pub use redirect::Redirected;
 pub use restore::{Files, QueueOutcome, Restore};
 pub use save::{Summary, save};
 pub use storage::{Source, Target, is_archive};

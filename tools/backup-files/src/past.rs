@@ -44,6 +44,26 @@ pub struct Shortfalls {
     pub short_lived: Vec<String>,
     /// The streams whose consumers will read some messages again, because their last offsets are left out.
     pub earlier_offsets: Vec<String>,
+    /// The periods for which selected queues are not known to be complete.
+    pub gaps: Vec<Gap>,
+    /// Whether any of the errors is a failure of this attempt, rather than a loss in the bucket.
+    #[serde(skip)]
+    pub has_failed: bool,
+}
+
+/// A period whose changes of a queue may be missing. Times are in milliseconds since 1970.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Gap {
+    /// The queue's virtual host.
+    pub vhost: String,
+    /// The queue's name.
+    pub name: String,
+    /// The queue is complete up to this time, if any is known.
+    pub from: Option<u64>,
+    /// The requested time.
+    pub until: u64,
+    /// The cause.
+    pub reason: String,
 }
 
 impl Past {
@@ -69,12 +89,13 @@ impl Past {
         Manifest { format: FORMAT, cluster: cluster.clone(), number, time, queues, ..Manifest::default() }
     }
 
-    /// Describes the queues in this scope for [`Shortfalls::short_lived`].
+    /// Describes the queues in this scope for [`Shortfalls::short_lived`]. `selected` are its recorded queues.
     #[must_use]
-    pub fn short_lived(&self, scope: &Scope) -> Vec<String> {
+    pub fn short_lived(&self, scope: &Scope, selected: &[SavedQueue]) -> Vec<String> {
         let queues = &self.plan.short_lived;
         let named = queues.named.iter().filter(|(vhost, name)| scope.has(vhost, name));
-        let unnamed = queues.has_unnamed.then(|| "at least one queue of unknown name".to_owned());
+        let is_found = scope.queue.is_some() && !selected.is_empty();
+        let unnamed = (queues.has_unnamed && !is_found).then(|| "at least one queue of unknown name".to_owned());
         named.map(|(vhost, name)| format!("queue '{name}' in vhost '{vhost}'")).chain(unnamed).collect()
     }
 
@@ -91,9 +112,21 @@ impl Past {
             if matches!(contents, Some(Ok(ArchiveContents { has_earlier_positions: true, .. }))) {
                 shortfalls.earlier_offsets.push(name.clone());
             }
+            if let Some(Ok(ArchiveContents { ends_at: Some(from), end_reason, .. })) = &contents {
+                shortfalls.gaps.push(Gap {
+                    vhost: queue.vhost.clone(),
+                    name: queue.name.clone(),
+                    from: Some(*from).filter(|from| *from > 0),
+                    until: self.plan.time,
+                    reason: end_reason.clone().unwrap_or_else(|| "its archive ends early".to_owned()),
+                });
+            }
             match contents.map(|contents| self.add_files(queue, contents?)) {
                 None => shortfalls.unarchived.push(name),
-                Some(Err(error)) => shortfalls.errors.push(format!("{name} cannot be restored: {error}")),
+                Some(Err(error)) => {
+                    shortfalls.errors.push(format!("{name} cannot be restored: {error}"));
+                    shortfalls.has_failed = true;
+                }
                 Some(Ok(damage)) => {
                     shortfalls.errors.extend(damage.map(|damage| format!("{name} is incomplete: {damage}")));
                     shortfalls.ended.extend((queue.time < self.plan.time).then_some((name, queue.time)));
@@ -105,6 +138,7 @@ impl Past {
         // The partitions of a queue share its name.
         shortfalls.unarchived.dedup();
         shortfalls.ended.dedup();
+        shortfalls.gaps.dedup();
         shortfalls
     }
 

@@ -171,7 +171,8 @@ impl Restore<'_> {
                 ClientError::Refused { status: 404, .. } => Ok(Vec::new()),
                 error => Err(error),
             })?;
-        let existing: BTreeSet<u64> = existing.into_iter().map(|row| row.id).collect();
+        let existing: BTreeSet<u64> =
+            existing.into_iter().filter(|row| row.unclean.is_none()).map(|row| row.id).collect();
         Ok(queues.extract_if(.., |queue| existing.contains(&queue.id)).map(|queue| queue.name).collect())
     }
 
@@ -282,6 +283,10 @@ impl Restore<'_> {
             missing,
             ..QueueOutcome::default()
         };
+        if let Some(why) = self.originals.unknown.get(&queue.id).filter(|_| outcome.messages > 0) {
+            outcome.error = Some(format!("left unchanged, because the messages that it still has are unknown: {why}"));
+            return outcome;
+        }
         let present = self.originals.present.get(&queue.id);
         let mut absent: RangeSet =
             files.iter().flat_map(|file| &file.numbers).map(|(first, last)| *first..last + 1).collect();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 /// The argument of a binding that makes its stream a partition.
-const PARTITION_ORDER: &str = "x-stream-partition-order";
+pub(super) const PARTITION_ORDER: &str = "x-stream-partition-order";
 /// The argument of an exchange that lists the orders of the partitions that have no binding.
 const MISSING_PARTITIONS: &str = "x-missing-partitions";
 

@@ -22,7 +22,9 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
     let (mut searched, mut expiry, mut not_before, mut failures) = (None, None, Instant::now(), 0);
     loop {
         sleep(CHECK_INTERVAL).await;
-        if host.data_nodes().iter().filter(|node| node.is_alive).map(|node| node.id).min() != Some(host.node()) {
+        if host.nodes().iter().filter(|node| node.serves_queues()).map(|node| node.process).min()
+            != Some(host.process())
+        {
             (searched, expiry) = (None, None);
             archiver.report(Activity::DeletedQueues, None);
             continue;
@@ -31,7 +33,7 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
             continue;
         }
         let topology = Some(host.topology());
-        let is_expiry_due = expiry.is_some_and(|time| time <= host.now());
+        let is_expiry_due = expiry.is_some_and(|time| time <= context.cutoff());
         let is_due = if is_expiry_due { context.may_delete() } else { searched != topology };
         if !is_due {
             continue;
@@ -49,9 +51,9 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
     }
 }
 
-/// Writes missing tombstones and processes expired ones. `expiry` receives the time at which the next one expires.
+/// Writes missing tombstones and processes expired ones. `expiry` receives the time of the oldest remaining one.
 async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Result<(), Failure> {
-    let Context { host, bucket, cluster, settings, .. } = context;
+    let Context { host, bucket, cluster, archiver, .. } = context;
     let directory = format!("{}/deleted", keys::cluster_directory(*cluster));
     let key = |queue: QueueId, time: u64| format!("{directory}/{queue:020}-{time:015}");
     let mut tombstones = BTreeMap::<QueueId, Vec<u64>>::new();
@@ -72,7 +74,7 @@ async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Resu
             && !tombstones.contains_key(&queue)
             && !bucket.list_after(&keys::queue_directory(*cluster, queue), "", 1).await?.is_empty()
         {
-            let now = host.now();
+            let now = host.now().max(archiver.state.lock().horizon.steady_time);
             bucket.put(&key(queue, now), Bytes::from_static(b"\n")).await?;
             tombstones.insert(queue, vec![now]);
         }
@@ -81,13 +83,13 @@ async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Resu
     // A cluster that was restored from disk snapshots may have the queue again. Only its tombstones are then deleted.
     let due = |(queue, times): (QueueId, Vec<u64>)| {
         let deleted_at = times.iter().max().filter(|_| host.was_deleted(queue));
-        (deleted_at.map(|time| time.saturating_add(settings.retention())), queue, times)
+        (deleted_at.copied(), queue, times)
     };
     let mut tombstones: Vec<_> = tombstones.into_iter().map(due).collect();
     tombstones.sort_unstable();
     for (due, queue, times) in tombstones {
         *expiry = due.or(Some(0));
-        if due > Some(host.now()) {
+        if due > Some(context.cutoff()) {
             return Ok(());
         } else if due.is_some() {
             delete_objects(context, queue).await?;

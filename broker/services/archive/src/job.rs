@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
 use warren_memory::Reservation;
 use warren_replication::archive::{Archive, Change};
-use warren_replication::types::{Index, QueueId};
+use warren_replication::types::{CLOCK_TOLERANCE, Index, QueueId};
 use warren_shard::step::ArchiveProgress;
 
 use crate::host::Host;
@@ -89,6 +89,13 @@ impl<H: Host> Context<H> {
 
     pub(crate) fn may_delete(&self) -> bool {
         self.may_write() && self.archiver.state.lock().deletion_allowed_until > Some(Instant::now())
+    }
+
+    /// No restore needs a state from before this time, in milliseconds since 1970. It follows the restore window, which
+    /// passes neither a stalled queue's point nor a jump of the clock.
+    pub(crate) fn cutoff(&self) -> u64 {
+        let since = self.archiver.state.lock().horizon.since;
+        self.host.now().saturating_sub(self.settings.retention()).min(since.saturating_sub(CLOCK_TOLERANCE))
     }
 
     /// The only way in which the archiver deletes. It checks the permission before each request.

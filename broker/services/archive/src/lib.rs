@@ -22,7 +22,7 @@ mod tests;
 mod tracker;
 mod upload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ use warren_replication::types::QueueId;
 use host::{Host, LocalNode};
 use job::Context;
 pub use settings::Settings;
-pub use status::NodeStatus;
+pub use status::{Changes, Completeness, Horizon, NodeStatus};
 
 /// The time between two checks of conditions that need no requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,9 +55,10 @@ pub struct Archiver {
 struct State {
     status: NodeStatus,
     errors: BTreeMap<Activity, String>,
-    changed: BTreeSet<QueueId>,
+    changed: Changes,
     /// The changed queues that `status` does not reflect yet.
-    observed: BTreeSet<QueueId>,
+    observed: BTreeMap<QueueId, Option<Completeness>>,
+    horizon: Horizon,
     deletion_allowed_until: Option<Instant>,
 }
 
@@ -108,14 +109,17 @@ impl Archiver {
     /// The queues whose archive or leader may have changed since the last call. A queue is included as soon as
     /// [`NodeStatus::current_at`] reflects its change.
     #[must_use]
-    pub fn take_changed(&self) -> BTreeSet<QueueId> {
-        std::mem::take(&mut self.state.lock().changed)
+    pub fn take_changed(&self) -> Changes {
+        let changed = &mut self.state.lock().changed;
+        Changes { queues: std::mem::take(&mut changed.queues), known_until: changed.known_until }
     }
 
     /// Permits deletions for this long, replacing the previous permission. The caller has established that no copy of
     /// this cluster uses the bucket.
-    pub fn allow_deletion(&self, duration: Duration) {
-        self.state.lock().deletion_allowed_until = Instant::now().checked_add(duration);
+    pub fn allow_deletion(&self, duration: Duration, horizon: Horizon) {
+        let mut state = self.state.lock();
+        state.horizon = horizon;
+        state.deletion_allowed_until = Instant::now().checked_add(duration);
     }
 
     /// Archives until the future is dropped. The node must have joined its cluster.

@@ -11,11 +11,11 @@ use warren_replication::archive::WriterId;
 use warren_replication::types::QueueId;
 use warren_shard::step::ArchiveProgress;
 
-use crate::Activity;
 use crate::host::Host;
 use crate::job::{Context, Failure, Job};
 use crate::settings::millis;
 use crate::tracker::Tracker;
+use crate::{Activity, Completeness};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -157,7 +157,8 @@ impl<H: Host> Scheduler<H> {
         archiver.report(Activity::Expiry, self.sweeps.errors.values().next().cloned());
         let has_lease = host.has_lease();
         let crate::State { status, changed, observed, .. } = &mut *archiver.state.lock();
-        changed.extend(std::mem::take(observed));
+        changed.queues.extend(std::mem::take(observed));
+        changed.known_until = self.polled_at;
         // Without a lease, another node may have confirmed messages of the queues that this one seems to lead.
         let limit = if has_lease { self.polled_at } else { status.current_at };
         status.current_at = self.behind.first().map_or(limit, |(time, _)| limit.min(*time));
@@ -165,7 +166,7 @@ impl<H: Host> Scheduler<H> {
     }
 
     fn observe(&mut self, id: QueueId, progress: Option<ArchiveProgress>) {
-        self.context.archiver.state.lock().observed.insert(id);
+        self.context.archiver.state.lock().observed.insert(id, None);
         let epoch = progress.as_ref().map(|progress| progress.epoch);
         let known = self.remove(id).filter(|queue| Some(queue.tracker.leadership.epoch) == epoch);
         if known.is_none() {
@@ -179,6 +180,8 @@ impl<H: Host> Scheduler<H> {
             Queue { tracker: Tracker::new(progress.epoch, writer), is_busy: false, not_before: now }
         });
         queue.tracker.observe(&progress, self.polled_at, now, &self.context.settings);
+        let completeness = Completeness { epoch: progress.epoch, lacks_after: queue.tracker.current_at };
+        self.context.archiver.state.lock().observed.insert(id, Some(completeness));
         if queue.tracker.due.is_none_or(|due| due > now) {
             self.uploads.clear_failures(id);
         }

@@ -11,6 +11,8 @@ pub struct Settings {
     pub object_size: u64,
     /// How far back a restore can go.
     pub restore_window: Duration,
+    /// The time between two checks that the latest point can be restored.
+    pub proof_interval: Duration,
 }
 
 impl Settings {

@@ -4,7 +4,7 @@
 
 use warren_bucket::{BucketError, CheckpointKey};
 use warren_replication::archive::{Archive, Change, WriterId};
-use warren_replication::types::Index;
+use warren_replication::types::{Index, is_ahead};
 
 use crate::host::Host;
 use crate::job::{Failure, Job, PAGE};
@@ -40,6 +40,12 @@ pub(crate) fn supersedes(anchor: &CheckpointKey, other: &CheckpointKey) -> bool 
         || other.checkpoint.at == anchor.checkpoint.at && other.checkpoint.time < anchor.checkpoint.time
 }
 
+/// Whether a sweep would delete a checkpoint with a later time, or its entries. That checkpoint is then on another
+/// branch of the queue's history, or the anchor is backdated.
+fn would_break(anchor: &CheckpointKey, later: &CheckpointKey) -> bool {
+    later.checkpoint.at < anchor.checkpoint.at || later.checkpoint.needed < anchor.checkpoint.needed
+}
+
 impl<H: Host> Job<H> {
     /// Commits the expiry, deletes the expired objects of all writers under this cluster's ID, and records that.
     pub(crate) async fn sweep(&mut self) -> Result<(), Failure> {
@@ -47,7 +53,7 @@ impl<H: Host> Job<H> {
         let progress = self.check_inherited(progress).await?;
         let (context, queue) = (&self.context, self.queue);
         let (bucket, settings, now) = (&context.bucket, context.settings, context.host.now());
-        let cutoff = now.saturating_sub(settings.retention());
+        let cutoff = context.cutoff();
         let mut archive = progress.archive.unwrap_or_default();
         let writers = bucket.writers(context.cluster, queue).await?;
         let mut checkpoints = Vec::new();
@@ -55,7 +61,13 @@ impl<H: Host> Job<H> {
             checkpoints.extend(bucket.checkpoints(queue, *writer).await?);
         }
 
-        let candidates = anchors(&checkpoints, &archive, self.leadership.writer, progress.is_archiving, cutoff);
+        let mut candidates = anchors(&checkpoints, &archive, self.leadership.writer, progress.is_archiving, cutoff);
+        candidates.retain(|anchor| {
+            // No later anchor may ever follow the newest checkpoint, so it waits only for the restore window.
+            let after = if archive.checkpoint == Some(anchor.checkpoint) { cutoff } else { anchor.checkpoint.time };
+            let is_later = |key: &&CheckpointKey| key.checkpoint.time > after && !is_ahead(key.checkpoint.time, now);
+            !checkpoints.iter().filter(is_later).any(|later| would_break(anchor, later))
+        });
         if let Some(anchor) = self.first_intact(candidates).await? {
             let through = expires_through(&anchor.checkpoint, &archive);
             if archive.expired < through {

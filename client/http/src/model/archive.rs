@@ -17,16 +17,54 @@ pub struct ArchiveView {
     pub cluster: String,
     /// The earliest time that can be restored, in RFC 3339.
     pub restorable_since: Option<String>,
-    /// The restorable point, in RFC 3339. There is none until a queue is archived.
+    /// The restorable point that all queues have reached, in RFC 3339. There is none until a queue is archived.
     pub restorable_at: Option<String>,
     /// The age of the restorable point.
     pub restorable_age_seconds: Option<u64>,
+    /// The restorable point of the queues that are not stalled, in RFC 3339. `--at latest` selects it.
+    pub latest_at: Option<String>,
+    /// The number of queues and partitions whose points are several intervals old.
+    pub stalled_queues: u64,
+    /// The ten of them with the oldest points.
+    pub stalled: Vec<StalledQueue>,
+    /// The controller's last check of the bucket's contents.
+    pub proof: Option<ArchiveProof>,
     /// Why the controller could not advance the restorable point in its last attempt.
     pub error: Option<String>,
     /// Set while a copy of the cluster shares the bucket, which suspends all deletion.
     pub conflict: Option<String>,
     /// The nodes that have a bucket, as they last reported.
     pub nodes: Vec<ArchiveNodeRow>,
+}
+
+/// A queue whose restorable point does not advance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StalledQueue {
+    /// Its virtual host.
+    pub vhost: String,
+    /// Its name.
+    pub name: String,
+    /// Its restorable point in RFC 3339, if it has one.
+    pub restorable_at: Option<String>,
+}
+
+/// The result of checking that the bucket has everything that a restore to the latest point needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ArchiveProof {
+    /// The point that was checked last, in RFC 3339.
+    pub point: String,
+    /// The age of that point.
+    pub age_seconds: u64,
+    /// The number of archived queues and partitions. They are checked in turns.
+    pub queues: u64,
+    /// Those that passed their last check.
+    pub verified_queues: u64,
+    /// Those that failed it.
+    pub failed_queues: u64,
+    /// The first reason why a restore would fail.
+    pub error: Option<String>,
 }
 
 /// The state of archiving on one node.
@@ -93,6 +131,8 @@ pub struct ArchiveContents {
     pub note: Value,
     /// Set if the archive is only known to be complete up to this earlier time, in milliseconds since 1970.
     pub ends_at: Option<u64>,
+    /// Why the changes after `ends_at` may be missing.
+    pub end_reason: Option<String>,
     /// Whether consumer offsets that were stored just before the time are left out.
     pub has_earlier_positions: bool,
     /// The first of its objects that is missing or damaged.

@@ -116,6 +116,7 @@ export default () => ({
       ? verdict(findings, view)
       : h('section', { class: 'verdict looking' }, h('h2', null, 'Checking cluster health…'), h('p', null, '\u00a0')),
     overview && numbers(overview, archive),
+    archive?.enabled && archiveSection(archive),
     longest.length > 0 && [
       h(
         'div',
@@ -131,6 +132,23 @@ export default () => ({
     ],
   ],
 });
+
+/** The proof of the latest point, and the stalled queues. @param {any} archive */
+function archiveSection({ proof, latest_at: latest, stalled = [], stalled_queues: stalledCount }) {
+  const lines = [
+    !proof && 'No restore proof yet.',
+    proof?.error && `The restore proof failed for ${proof.point}: ${proof.error}`,
+    proof && !proof.error && `The restore proof passed for ${proof.point}; ${proof.verified_queues} of ${proof.queues} queues verified.`,
+    stalledCount > 0 && latest && `Stalled queues: ${stalledCount}. All others are restorable up to ${latest}.`,
+    ...stalled.map((/** @type {any} */ it) => `${it.name} in ${it.vhost} is stalled at ${it.restorable_at ?? 'its first upload'}.`),
+  ];
+  return h(
+    'section',
+    { 'aria-label': 'Archive' },
+    h('div', { class: 'heading' }, h('h2', null, 'Archive')),
+    lines.filter(Boolean).map((line) => h('p', null, line)),
+  );
+}
 
 /** @param {any} overview @param {any} archive */
 function numbers({ queue_totals: totals, message_stats: stats, object_totals: objects, churn_rates: churn }, archive) {

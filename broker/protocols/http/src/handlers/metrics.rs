@@ -40,8 +40,8 @@ pub(crate) async fn detailed(user: Scraper, api: Api, uri: Uri) -> ApiResult {
 async fn render(api: &Api, user: Scraper, scope: &Scope) -> ApiResult {
     let topics =
         if scope.has_own_metrics() { consumer_groups::topics(api, user.as_deref()).await } else { GroupTopics::new() };
-    let restorable_age = api.backups.archive_view().restorable_age_seconds;
-    let text = api.metrics.render(scope, api.standby.local_lag(), restorable_age, &topics).await;
+    let archive = api.backups.archive_view();
+    let text = api.metrics.render(scope, api.standby.local_lag(), &archive, &topics).await;
     let text = text.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response())
 }

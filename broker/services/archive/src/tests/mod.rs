@@ -9,19 +9,24 @@ use rand::{Rng, SeedableRng};
 use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Bucket, CheckpointKey, EntriesKey, keys};
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Run, WriterId};
-use warren_replication::types::{Epoch, Index, NodeId, Position, QueueId};
+use warren_replication::types::{Epoch, Index, Position, QueueId};
 
-use crate::host::{DataNode, Host};
+use crate::host::Host;
 use crate::settings::millis;
-use crate::{Archiver, Settings, shared_bucket, sweep};
+use crate::{Archiver, Horizon, Settings, shared_bucket, sweep};
 use node::{FakeNode, Log};
 
 const CLUSTER: u64 = 5;
 const QUEUE: QueueId = QueueId(1);
-const SETTINGS: Settings =
-    Settings { interval: Duration::from_secs(2), object_size: 500, restore_window: Duration::from_secs(20) };
+const SETTINGS: Settings = Settings {
+    interval: Duration::from_secs(2),
+    object_size: 500,
+    restore_window: Duration::from_secs(20),
+    proof_interval: Duration::MAX,
+};
 /// The seconds after which all pending uploads and deletions are done.
 const SETTLED: u64 = 120;
+const NO_HORIZON: Horizon = Horizon { since: u64::MAX, steady_time: 0 };
 
 struct World {
     node: FakeNode,
@@ -43,7 +48,7 @@ impl World {
 
     fn with_bucket(node: FakeNode, bucket: Bucket) -> Self {
         let archiver = Archiver::new(Some(bucket.clone()), SETTINGS);
-        archiver.allow_deletion(Duration::from_secs(86_400));
+        archiver.allow_deletion(Duration::from_secs(86_400), NO_HORIZON);
         let _task = AbortOnDropHandle::new(tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER)));
         Self { node, bucket, archiver, _task }
     }
@@ -179,16 +184,55 @@ async fn an_archive_drains_without_its_policy_and_resumes_after_the_gap() {
 #[tokio::test(start_paused = true)]
 async fn deletion_needs_the_permission_and_a_lease() {
     let world = World::new(0);
-    world.archiver.allow_deletion(Duration::ZERO);
+    world.archiver.allow_deletion(Duration::ZERO, NO_HORIZON);
     world.node.change(QUEUE, Log::purge);
     pass(SETTLED).await;
     world.node.state.lock().has_lease = false;
-    world.archiver.allow_deletion(Duration::from_secs(2 * SETTLED));
+    world.archiver.allow_deletion(Duration::from_secs(2 * SETTLED), NO_HORIZON);
     pass(SETTLED).await;
     assert_eq!(world.bucket.counters().deletes, 0);
     world.node.state.lock().has_lease = true;
     pass(5).await;
     assert_ne!(world.bucket.counters().deletes, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_does_not_pass_the_earliest_restorable_time() {
+    let world = World::new(0);
+    let deleted = QUEUE.next();
+    world.node.change(QUEUE, Log::publish);
+    world.node.change(deleted, Log::publish);
+    pass(10).await;
+    let since = world.node.now();
+    world.archiver.allow_deletion(Duration::from_secs(86_400), Horizon { since, steady_time: since });
+    world.node.change(QUEUE, Log::purge);
+    world.node.state.lock().logs.remove(&deleted);
+    world.node.state.lock().changed.insert(deleted);
+    pass(SETTLED).await;
+    world.assert_restorable(QUEUE, &[since]).await;
+    assert_ne!(world.objects(deleted).await.0, []);
+    world.archiver.allow_deletion(Duration::from_secs(86_400), NO_HORIZON);
+    pass(SETTLED).await;
+    assert!(world.objects(QUEUE).await.0.iter().all(|key| key.first > Index(1)));
+    assert_eq!(world.objects(deleted).await.0, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_entries_that_another_branch_needs_stay_for_the_window() {
+    let world = World::new(0);
+    world.node.change(QUEUE, Log::publish);
+    pass(3).await;
+    world.node.change(QUEUE, Log::purge);
+    pass(30).await;
+    let at = Position { epoch: Epoch(9), index: Index(2) };
+    let branch = ArchivedCheckpoint { at, time: world.node.now(), needed: Index(1) };
+    let writer = WriterId { cluster: CLUSTER, nonce: 9 };
+    world.bucket.put_checkpoint(QUEUE, writer, branch, "state".into()).await.unwrap();
+    let has_first_entry = async || world.objects(QUEUE).await.0.iter().any(|key| key.first == Index(1));
+    pass(SETTINGS.retention() / 1000 - 1).await;
+    assert!(has_first_entry().await);
+    pass(SETTLED).await;
+    assert!(!has_first_entry().await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -217,9 +261,10 @@ async fn nothing_is_uploaded_to_the_wrong_bucket() {
     node.state.lock().nodes = 2;
     node.change(QUEUE, Log::publish);
     pass(30).await;
-    assert!(world.archiver.status().error.unwrap().ends_with("never written by node2"));
+    assert!(world.archiver.status().error.unwrap().ends_with("not confirmed by node2"));
     assert_eq!(world.objects(QUEUE).await, (vec![], vec![]));
-    world.bucket.put(&format!("{CLUSTER:016x}/nodes/2"), "a".into()).await.unwrap();
+    let nodes = node.nodes();
+    shared_bucket::Handshakes::new(CLUSTER, nodes[1].process).exchange(&world.bucket, &nodes).await.unwrap();
     pass(30).await;
     world.assert_current();
 
@@ -259,13 +304,6 @@ async fn idle_and_busy_queues_are_uploaded_again_to_an_empty_or_outdated_bucket(
         }
         pass(SETTLED).await;
     }
-}
-
-#[test]
-fn a_minority_of_stopped_nodes_needs_no_markers() {
-    let nodes = [1, 2, 3].map(|id| DataNode { id: NodeId(id), name: id.to_string(), is_alive: id == 1 });
-    assert_eq!(shared_bucket::blocking_nodes(&nodes, &[NodeId(1)].into()), ["2", "3"]);
-    assert_eq!(shared_bucket::blocking_nodes(&nodes, &[NodeId(1), NodeId(2)].into()), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,9 +13,11 @@ use warren_replication::archive::Run;
 use warren_replication::record;
 use warren_replication::types::{Index, QueueId};
 
+use super::branches::{self, Branches};
 use super::heads::Head;
 use super::manifest::Kind;
-use super::replay::{Entries, replay};
+use super::replay::Entries;
+use super::timeline::ClockErrors;
 use super::{ArchiveError, document};
 use crate::Backups;
 
@@ -28,15 +30,18 @@ pub struct QueueRequest {
     pub(super) cluster: u64,
     pub(super) queue: QueueId,
     pub(super) kind: Kind,
-    /// `None` if it is lost.
+    /// The newest head; `None` if it is lost or not written yet.
     pub(super) head: Option<Head>,
     /// The time to restore, in milliseconds since 1970.
     pub(super) time: u64,
     /// The head includes everything that was confirmed at this time.
     pub(super) complete_at: u64,
-    /// The cluster's clock was set back before `time`, so timestamps up to this one may be postdated; otherwise 0.
     #[serde(default)]
-    pub(super) repeated_until: u64,
+    pub(super) branches: Branches,
+    #[serde(default)]
+    pub(super) clock: ClockErrors,
+    /// Set if a rollback of the cluster has undone the period from this time up to `time`.
+    pub(super) rolled_back_from: Option<u64>,
 }
 
 /// The request for some messages of a queue, as its contents state it.
@@ -63,8 +68,8 @@ impl PartRequest {
         self.due.extend((kind == Kind::Delayed).then_some((offsets.start, saved.time)));
     }
 
-    fn finish(mut self, head: &Head) -> ArchivePart {
-        self.runs = head.runs.iter().filter(|run| run.first <= self.last && self.first <= run.last).copied().collect();
+    fn finish(mut self, runs: &[Run]) -> ArchivePart {
+        self.runs = runs.iter().filter(|run| run.first <= self.last && self.first <= run.last).copied().collect();
         ArchivePart { request: document::to_json(&self), numbers: self.numbers }
     }
 
@@ -78,15 +83,14 @@ impl Backups {
     /// Reads and verifies all that a queue had at a past time. The result names lost objects and messages.
     ///
     /// # Errors
-    /// The bucket is unavailable, or has no state of the queue for that time.
+    /// The bucket is unavailable.
     pub async fn archive_contents(&self, request: &QueueRequest) -> Result<ArchiveContents, ArchiveError> {
         let (bucket, &QueueRequest { queue, kind, .. }) = (self.bucket()?, request);
-        let head = request.head.as_ref().ok_or_else(|| BucketError::Missing("the list of its objects".to_owned()))?;
-        let past = replay(bucket, request, head).await?;
+        let (past, gap) = branches::restore(bucket, request).await?;
         let (state, is_delay_queue) = (past.replay.state(), kind == Kind::Delayed);
         let wanted = Wanted { queue, is_delay_queue, has_state: kind == Kind::Stream, has_saved_state: true };
         let mut extraction = Extraction::new(state, wanted);
-        let all_entries = || Entries::new(bucket, queue, &head.runs, past.needed, state.applied().index);
+        let all_entries = || Entries::new(bucket, queue, &past.runs, past.needed, state.applied().index);
         let mut entries = all_entries();
         while is_delay_queue && let Some((_, entry)) = entries.next().await? {
             extraction.learn(&entry);
@@ -98,7 +102,7 @@ impl Backups {
         {
             // No part spans a lost object.
             let is_over = bytes >= PART_BYTES || index != previous.next();
-            parts.extend(part.take_if(|_| is_over).map(|part| part.finish(head)));
+            parts.extend(part.take_if(|_| is_over).map(|part| part.finish(&past.runs)));
             (bytes, previous) = (entry.len() + if part.is_some() { bytes } else { 0 }, index);
             // Bodies that were dropped while archiving was off count as missing.
             extraction.messages(entry, false, |saved| {
@@ -106,13 +110,14 @@ impl Backups {
                 part.get_or_insert_with(begin).add(index, &saved, kind);
             });
         }
-        parts.extend(part.map(|part| part.finish(head)));
+        parts.extend(part.map(|part| part.finish(&past.runs)));
         let damage = past.damage.clone().or(entries.damage.filter(|_| !extraction.is_complete()));
         let note = serde_json::to_value(extraction.finish()).unwrap_or_default();
         Ok(ArchiveContents {
             parts,
             note,
-            ends_at: past.ends_at,
+            ends_at: gap.map(|gap| gap.from),
+            end_reason: gap.map(|gap| gap.cause.to_string()),
             has_earlier_positions: past.has_earlier_positions,
             damage,
         })

@@ -3,24 +3,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tracing::warn;
 use warren_bucket::{Bucket, BucketError};
 use warren_catalog::State;
+use warren_http_client::model::StalledQueue;
 use warren_membership::clock;
-use warren_replication::types::{Epoch, Process, QueueId};
+use warren_replication::types::{Clock, Epoch, Moment, Process, QueueId, is_ahead};
 use warren_service::globals;
 
 use super::heads::{self, REWRITE_PERIOD};
 use super::manifest::{self, Manifest, ManifestRef};
 use super::marker::{self, Author, Marker};
 use super::points::{Coverage, RestorePoints, Verdict};
-use super::{CLOCK_MARGIN, document, unless_lost};
+use super::timeline::Jump;
+use super::{CLOCK_MARGIN, document, rfc3339, unless_lost};
 use crate::save::millis;
 
 /// The longest time between two sweeps, in milliseconds.
 const SWEEP_PERIOD: u64 = 3_600_000;
+/// A queue is stalled if its point is older than this many intervals, plus the time for a failover.
+const STALLED_INTERVALS: u32 = 3;
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
+/// The number of stalled queues whose names are gossiped.
+const MAX_NAMED_QUEUES: usize = 10;
 
 type Leadership = (Epoch, Option<Process>);
 
@@ -90,10 +97,15 @@ pub(super) struct Controller<'a> {
     swept: u64,
     /// When the other markers were first read.
     first_compared: Option<Instant>,
+    /// When the process began to serve. Earlier jumps of its clock have stamped no entries.
+    started: Moment,
+    /// The marker has the clock's jumps up to this moment.
+    clock_followed: Option<Moment>,
+    window_moved: Instant,
 }
 
 impl<'a> Controller<'a> {
-    pub(super) fn new(node: &'a RestorePoints, bucket: &'a Bucket, term: u64) -> Self {
+    pub(super) fn new(node: &'a RestorePoints, bucket: &'a Bucket, term: u64, started: Moment) -> Self {
         let (cluster, took_over) = (node.cluster.cluster_number(), clock::wall() + CLOCK_MARGIN);
         Self {
             node,
@@ -108,11 +120,18 @@ impl<'a> Controller<'a> {
             rounds: 0,
             swept: 0,
             first_compared: None,
+            started,
+            clock_followed: None,
+            window_moved: Instant::now(),
         }
     }
 
     pub(super) fn term(&self) -> u64 {
         self.verdict.term
+    }
+
+    pub(super) fn marker(&self) -> &Marker {
+        &self.marker
     }
 
     pub(super) async fn round(&mut self) -> Verdict {
@@ -125,23 +144,33 @@ impl<'a> Controller<'a> {
     async fn try_round(&mut self) -> Result<(), RoundError> {
         let listed = marker::list(self.bucket, self.marker.cluster).await?;
         // The catalog is read last, so it knows of every controller in the listing and every move before the reports.
-        let (now, reports) = (clock::wall(), self.node.coverages().await);
+        let (reading, jumps) = clock::jumps_since(self.clock_followed.unwrap_or(self.started));
+        let now = reading.wall;
+        let mut reports = self.node.coverages().await;
         if !self.node.membership.try_catch_up().await || self.node.leading_term() != Some(self.term()) {
             return Err(RoundError::NoMajority);
         }
         self.marker.history = self.node.membership.history();
+        self.marker.started = Some(now.saturating_sub(reading.now.micros_since(self.started) / 1_000));
         self.compare_markers(&listed, now).await?;
+        self.follow_clock(reading, &jumps);
         self.check_manifest().await?;
-        self.follow_catalog().await?;
+        self.follow_catalog(reading).await?;
         self.verdict.error = None;
         if self.marker.manifests.is_empty() {
             return Ok(());
         }
-        self.marker.observe_clock(now, 2 * millis(self.node.archiver.settings().interval));
+        // Reports from before the clock was set back would vouch for messages that are yet to come.
+        if is_ahead(self.marker.time, now) {
+            reports.retain(|_, report| !is_ahead(report.current_at.max(report.confirmed_at), now));
+        }
         self.advance(&reports, now);
         self.update_references(&reports, now);
+        self.advance_past_stalled(now).await?;
         self.bucket.put(&self.marker.key(), document::encode(&self.marker)).await?;
         self.verdict.window = self.marker.point.map(|point| (self.marker.since, point));
+        self.verdict.latest = self.marker.latest();
+        self.verdict.steady_time = self.marker.steady_time.unwrap_or(0);
         // The previous marker stays as a spare.
         let own = listed.get(&self.marker.directory()).and_then(|keys| keys.split_last());
         if let Some((_, older)) = own.filter(|(_, older)| !older.is_empty()) {
@@ -177,14 +206,18 @@ impl<'a> Controller<'a> {
         if self.marker.manifests.is_empty() {
             let predecessors = self.others.values().filter(|other| self.marker.succeeds(other));
             if let Some(last) = predecessors.reduce(|last, other| if other.succeeds(last) { other } else { last }) {
-                let Marker { controller, took_over, ref history, .. } = self.marker;
-                self.marker = Marker { controller, took_over, history: history.clone(), ..last.clone() };
+                let Marker { controller, took_over, started, ref history, .. } = self.marker;
+                self.marker = Marker { controller, took_over, started, history: history.clone(), ..last.clone() };
+                // The predecessor has another successor, whose changes this cluster has lost.
+                if self.others.values().any(|other| other.succeeds(last) && !self.marker.succeeds(other)) {
+                    self.marker.rolled_back.push(last.point.unwrap_or(0)..started.unwrap_or(now));
+                }
             }
         }
         let conflict = (!foreign.is_empty()).then(|| {
             format!(
                 "nothing is deleted from the bucket, because it has markers that are damaged or belong to a copy of this \
-                 cluster. Once no copy uses the bucket, remove {}",
+                 cluster, or to its state before a rollback. Once neither a copy nor a restore needs them, remove {}",
                 foreign.join(", ")
             )
         });
@@ -200,6 +233,26 @@ impl<'a> Controller<'a> {
         Ok(())
     }
 
+    /// Records the jumps of the clock since the last round, however brief the error was.
+    fn follow_clock(&mut self, reading: Clock, jumps: &[clock::Jump]) {
+        let is_first_round = self.clock_followed.replace(reading.now).is_none();
+        if self.marker.manifests.is_empty() {
+            return;
+        }
+        let mut jumps: Vec<_> = jumps.iter().map(|it| Jump { from: it.from, to: it.to, is_observed: true }).collect();
+        if is_first_round {
+            let is_known =
+                |jump: &Jump| self.marker.timeline.contains(*jump) || jump.from.max(jump.to) < self.marker.since;
+            let known = jumps.iter().rposition(is_known).map_or(0, |last| last + 1);
+            jumps.drain(..known);
+            let first_reading = jumps.first().map_or(reading.wall, |jump| jump.from);
+            self.marker.resume_clock(first_reading, 2 * self.node.archiver.settings().interval);
+        }
+        for jump in jumps {
+            self.marker.record_jump(jump);
+        }
+    }
+
     /// Has the newest manifest written again if a copy of it is lost.
     async fn check_manifest(&mut self) -> Result<(), BucketError> {
         self.rounds += 1;
@@ -213,7 +266,7 @@ impl<'a> Controller<'a> {
     }
 
     /// Updates the manifest and the placement, unless the catalog has applied nothing since the last round.
-    async fn follow_catalog(&mut self) -> Result<(), RoundError> {
+    async fn follow_catalog(&mut self, round: Clock) -> Result<(), RoundError> {
         if self.applied == Some(*self.node.membership.applied().borrow()) {
             return Ok(());
         }
@@ -239,7 +292,7 @@ impl<'a> Controller<'a> {
         });
         let (applied, next_queue, placement, manifest) = export.await?;
         if let Some((digest, bytes)) = manifest {
-            let Marker { cluster, time: changed_after, point, .. } = self.marker;
+            let Marker { cluster, point, .. } = self.marker;
             match self.marker.manifests.last() {
                 Some(last) if last.digest == digest && self.applied.is_some() => {}
                 // The object may have been lost.
@@ -247,9 +300,17 @@ impl<'a> Controller<'a> {
                     document::put_twice(self.bucket, &last.key(cluster), bytes).await?
                 }
                 last => {
-                    let time = clock::wall().max(last.map_or(0, |last| last.time + 1));
-                    let changed_after = if changed_after < clock::wall() { changed_after } else { 0 };
-                    let added = ManifestRef { time, digest, changed_after, point: point.unwrap_or(0) };
+                    // A jump during this round is not in the timeline yet.
+                    let taken = round.wall + clock::now().micros_since(round.now).div_ceil(1_000);
+                    let period = self.marker.last_reading()..self.marker.timeline.reading(taken);
+                    let time = taken.max(self.marker.time).max(last.map_or(0, |last| last.time + 1));
+                    let added = ManifestRef {
+                        time,
+                        digest,
+                        changed_after: period.start.time,
+                        point: point.unwrap_or(0),
+                        period: Some(period),
+                    };
                     document::put_twice(self.bucket, &added.key(cluster), bytes).await?;
                     self.marker.since = if has_begun { self.marker.since } else { time };
                     self.marker.manifests.push(added);
@@ -288,16 +349,47 @@ impl<'a> Controller<'a> {
         }
     }
 
+    /// While the common point is old, reads each queue's own point from the heads, and lets the others advance.
+    async fn advance_past_stalled(&mut self, now: u64) -> Result<(), BucketError> {
+        let max_age = STALLED_INTERVALS * self.node.archiver.settings().interval + FAILOVER_TIME;
+        let oldest = now.saturating_sub(millis(max_age));
+        let Marker { since, point: common, .. } = self.marker;
+        let mut points = Vec::new();
+        if common.unwrap_or(since) < oldest {
+            let heads = heads::read(self.bucket, &self.marker, 0, &mut Vec::new()).await?;
+            for id in self.placement.queues.keys() {
+                let own = heads.get(id).into_iter().flatten().filter_map(|head| head.lacks_after).max();
+                points.push((own.map(|own| own.min(now)).filter(|own| *own >= since).max(common), *id));
+            }
+        }
+        points.sort_unstable();
+        let (stalled, current) = points.split_at(points.partition_point(|(point, _)| *point < Some(oldest)));
+        let reached = current.first().or(stalled.last()).and_then(|(point, _)| *point);
+        self.marker.partial_point = self.marker.partial_point.max(reached);
+        let catalog = self.node.cluster.catalog();
+        let named = stalled.iter().take(MAX_NAMED_QUEUES).filter_map(|(point, id)| {
+            let queue = catalog.queue(*id)?;
+            Some(StalledQueue {
+                vhost: queue.vhost.clone(),
+                name: queue.name.clone(),
+                restorable_at: point.map(rfc3339),
+            })
+        });
+        self.verdict.stalled = named.collect();
+        self.verdict.stalled_queues = stalled.len() as u64;
+        Ok(())
+    }
+
     /// Adds new authors to the marker, and drops the manifests and authors that no restorable time needs.
     fn update_references(&mut self, reports: &BTreeMap<Process, Coverage>, now: u64) {
-        let Marker { time, since, point, manifests, authors, .. } = &mut self.marker;
-        let window = millis(self.node.archiver.settings().restore_window);
-        // The newest key must sort last, even if the clock has gone back.
-        *time = now.max(time.saturating_add(1));
-        *since = now.saturating_sub(window).min(point.unwrap_or(0)).max(*since);
-        manifests.drain(..manifests.partition_point(|manifest| manifest.time <= *since).saturating_sub(1));
+        let elapsed = std::mem::replace(&mut self.window_moved, Instant::now()).elapsed();
+        self.marker.move_window(now, elapsed, self.node.archiver.settings().restore_window);
+        let now = now.max(self.marker.steady_time.unwrap_or(0));
+        let Marker { since, authors, .. } = &mut self.marker;
         for (&process, report) in reports.iter().filter(|(_, report)| report.pages > 0) {
-            let author = authors.entry(report.author).or_insert(Author { process, pages: 0, retired_at: None });
+            let author =
+                authors.entry(report.author).or_insert(Author { process, pages: 0, retired_at: None, confirmed_at: 0 });
+            author.confirmed_at = report.confirmed_at;
             author.pages = author.pages.max(report.pages);
         }
         let catalog = self.node.cluster.catalog();

@@ -88,10 +88,7 @@ impl Search {
 
     fn observe(&mut self, entry: &Entry) {
         let index = entry.position.index;
-        // Copied messages keep their original times, which say nothing about earlier entries.
-        let is_copy =
-            |it: &Record| matches!(it, Record::Publish { session, .. } if session.kind == SessionKind::Restore);
-        let has_clock_time = !entry.records.iter().any(is_copy);
+        let has_clock_time = has_clock_time(entry);
         if entry.time > self.time {
             self.next_time.get_or_insert(entry.time);
             if has_clock_time {
@@ -115,4 +112,12 @@ impl Search {
             self.is_next_postdated = true;
         }
     }
+}
+
+/// Copied messages keep their original times, which say nothing about earlier entries.
+pub(super) fn has_clock_time(entry: &Entry) -> bool {
+    !entry
+        .records
+        .iter()
+        .any(|it| matches!(it, Record::Publish { session, .. } if session.kind == SessionKind::Restore))
 }

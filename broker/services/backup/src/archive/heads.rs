@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use warren_archive::Completeness;
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
 use warren_replication::archive::Run;
-use warren_replication::types::{Epoch, Index, QueueId};
+use warren_replication::types::{Epoch, Index, QueueId, is_ahead};
 use warren_shard::step::ArchiveProgress;
 
 use super::marker::Marker;
@@ -20,13 +21,74 @@ pub(super) const REWRITE_PERIOD: u64 = 86_400_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    epoch: Epoch,
+    pub(super) epoch: Epoch,
     /// Empty if the queue had nothing to upload.
     pub(super) runs: Vec<Run>,
     /// The last archived entry.
     pub(super) end: Index,
     /// The writer of the newest checkpoint need not have a run, so this identifies the checkpoint.
     pub(super) checkpoint: Option<warren_replication::archive::ArchivedCheckpoint>,
+    /// The author led in this epoch by this time. Release 0.5.0 lacks this and the following fields.
+    pub(super) began: Option<u64>,
+    /// The archive may lack the changes after this time. If a page has none, the author's `confirmed_at` applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lacks_after: Option<u64>,
+    /// The author's heads from before the log restarted from an earlier state, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) earlier: Vec<Self>,
+}
+
+impl Head {
+    /// Whether this archive is known to include that of an earlier epoch.
+    pub(super) fn continues(&self, earlier: &Self) -> bool {
+        let has_run = |last: &Run| self.runs.iter().any(|run| run.writer == last.writer && run.last >= last.last);
+        let has_checkpoint = self.checkpoint == earlier.checkpoint && self.end >= earlier.end;
+        earlier.end == Index(0) || has_checkpoint || earlier.runs.last().is_some_and(has_run)
+    }
+
+    /// Limits the time up to which the head counts as complete.
+    fn limit(&mut self, time: u64) {
+        self.lacks_after = Some(self.lacks_after.map_or(time, |known| known.min(time)));
+    }
+}
+
+/// A node's knowledge of a queue that it leads.
+pub(super) struct Observation {
+    pub(super) progress: ArchiveProgress,
+    /// The archiver's assessment, which precedes `progress`.
+    pub(super) completeness: Option<Completeness>,
+    /// The epoch of the last unclean election.
+    pub(super) unclean: Epoch,
+}
+
+impl Observation {
+    /// `None` if the archive was rewound to its start, because a restore would take it for that of an empty queue.
+    fn into_head(self, previous: Option<Head>, now: u64) -> Option<Head> {
+        let ArchiveProgress { epoch, archive, is_archiving, .. } = self.progress;
+        let archive = Some(archive.unwrap_or_default()).filter(|it| it.end > Index(0) || it.uploaded_bytes == 0)?;
+        let completeness = self.completeness.filter(|it| is_archiving && it.epoch == epoch);
+        let mut head = Head {
+            epoch,
+            runs: archive.runs,
+            end: archive.end,
+            checkpoint: archive.checkpoint,
+            began: Some(now),
+            lacks_after: completeness.map_or(Some(0), |it| it.lacks_after),
+            earlier: Vec::new(),
+        };
+        let Some(mut previous) = previous else { return Some(head) };
+        head.earlier = std::mem::take(&mut previous.earlier);
+        if previous.epoch == epoch {
+            head.began = previous.began;
+        } else if previous.epoch < self.unclean || !head.continues(&previous) {
+            head.earlier.insert(0, previous);
+            return Some(head);
+        }
+        if head.lacks_after.is_some() && head.end >= previous.end {
+            head.lacks_after = head.lacks_after.max(previous.lacks_after);
+        }
+        Some(head)
+    }
 }
 
 type Page = BTreeMap<QueueId, Head>;
@@ -61,23 +123,23 @@ pub(super) struct Heads {
     unwritten: BTreeSet<usize>,
     version: u64,
     rounds: u64,
+    /// The catalog has confirmed the leaderships of all heads that are not retired up to this time.
+    confirmed_at: u64,
 }
 
 impl Heads {
     /// Records a queue's progress. Returns whether [`Self::epoch`] has changed.
-    pub(super) fn update(&mut self, queue: QueueId, progress: Option<ArchiveProgress>, now: u64) -> bool {
+    pub(super) fn update(&mut self, queue: QueueId, observed: Option<Observation>, now: u64) -> bool {
         let before = self.epoch(queue);
-        let progress = progress.filter(|progress| progress.may_archive);
-        let is_archiving = progress.as_ref().is_some_and(|progress| progress.is_archiving);
-        if let Some(ArchiveProgress { epoch, archive, .. }) = progress {
-            let archive = archive.unwrap_or_default();
-            // A restore would take an archive that was rewound to its start for that of an empty queue.
-            if archive.end > Index(0) || archive.uploaded_bytes == 0 {
-                self.insert(
-                    queue,
-                    Head { epoch, runs: archive.runs, end: archive.end, checkpoint: archive.checkpoint },
-                );
-            }
+        let observed = observed.filter(|observed| observed.progress.may_archive);
+        let is_archiving = observed.as_ref().is_some_and(|observed| observed.progress.is_archiving);
+        let mut previous = self.page_of.get(&queue).and_then(|page| self.pages[*page].get(&queue)).cloned();
+        if let Some(previous) = &mut previous {
+            previous.limit(self.confirmed_at);
+        }
+        let next = observed.and_then(|observed| observed.into_head(previous.clone(), now));
+        if let Some(head) = next.or(previous) {
+            self.insert(queue, head);
         }
         if is_archiving {
             self.retired.remove(&queue);
@@ -103,8 +165,37 @@ impl Heads {
         Some(self.pages[*page].get(&queue)?.epoch)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.page_of.is_empty()
+    }
+
+    /// Confirms the heads up to `time`, unless a catalog from after that time shows that one of their epochs has ended.
+    /// Returns the last confirmed time.
+    pub(super) fn confirm(&mut self, time: u64, current_epoch: impl Fn(QueueId) -> Option<Epoch>) -> u64 {
+        if is_ahead(self.confirmed_at, time) {
+            // The clock was set back, so these times would vouch for messages that are yet to come.
+            let forget = |head: &mut Head| head.lacks_after = head.lacks_after.map(|it| if it > time { 0 } else { it });
+            for head in self.pages.iter_mut().flat_map(Page::values_mut) {
+                forget(head);
+                head.earlier.iter_mut().for_each(forget);
+            }
+            self.unwritten.extend(0..self.pages.len());
+            self.confirmed_at = 0;
+        }
+        let mut led = self.pages.iter().flatten().filter(|(queue, _)| !self.retired.contains_key(queue));
+        if led.all(|(queue, head)| current_epoch(*queue) == Some(head.epoch)) {
+            self.confirmed_at = time;
+        }
+        self.confirmed_at
+    }
+
     /// Drops the heads that were retired before the earliest restorable time, and has all pages written again.
     pub(super) fn renew(&mut self, since: u64) {
+        for head in self.pages.iter_mut().flat_map(Page::values_mut) {
+            let successors = std::iter::once(&*head).chain(&head.earlier);
+            let needed = successors.take_while(|successor| successor.began >= Some(since)).count();
+            head.earlier.truncate(needed);
+        }
         for (queue, _) in self.retired.extract_if(.., |_, retired| *retired < since) {
             if let Some(page) = self.page_of.remove(&queue) {
                 self.pages[page].remove(&queue);
@@ -137,15 +228,15 @@ impl Heads {
     }
 }
 
-/// Reads the newest head of each queue. Lost pages are added to `damage`, unless their author had retired before
+/// Reads each queue's heads, newest first. Lost pages are added to `damage`, unless their author had retired before
 /// `point`: the restorable point passed that time only after its successors had published the heads of all queues.
 pub(super) async fn read(
     bucket: &Bucket,
     marker: &Marker,
     point: u64,
     damage: &mut Vec<String>,
-) -> Result<Page, BucketError> {
-    let mut newest = Page::new();
+) -> Result<BTreeMap<QueueId, Vec<Head>>, BucketError> {
+    let mut all = BTreeMap::<_, Vec<Head>>::new();
     for (id, author) in &marker.authors {
         let mut superseded = Vec::new();
         let damage =
@@ -154,14 +245,18 @@ pub(super) async fn read(
             let page = read_page(bucket, &key(marker.cluster, *id, page), damage).await?;
             // A copy of a cluster inherits authors that continue to write for the original.
             let Some(page) = page.filter(|page| !page.history.contradicts(&marker.history)) else { continue };
-            for (queue, head) in page.heads {
-                if newest.get(&queue).is_none_or(|other| other.epoch < head.epoch) {
-                    newest.insert(queue, head);
+            for (queue, mut newest) in page.heads {
+                for mut head in std::mem::take(&mut newest.earlier).into_iter().chain([newest]) {
+                    head.limit(author.confirmed_at);
+                    all.entry(queue).or_default().push(head);
                 }
             }
         }
     }
-    Ok(newest)
+    for heads in all.values_mut() {
+        heads.sort_by_key(|head| std::cmp::Reverse((head.epoch, head.began)));
+    }
+    Ok(all)
 }
 
 /// Reads the newer of a page's intact copies: a write that has timed out may still replace a later one.

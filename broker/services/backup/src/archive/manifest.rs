@@ -1,5 +1,7 @@
 //! A manifest has the contents of a backup other than messages.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warren_bucket::keys::cluster_directory;
@@ -7,6 +9,7 @@ use warren_catalog::State;
 use warren_replication::types::QueueId;
 
 use super::declarations::Missed;
+use super::timeline::Reading;
 use crate::save::{Scope, definitions, selected};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -61,16 +64,23 @@ impl Manifest {
 /// A marker's reference to a manifest. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ManifestRef {
-    /// When it was taken.
+    /// When it was taken, or later after a clock error, so that keys ascend.
     pub(super) time: u64,
     pub(super) digest: String,
     /// The previous manifest was still accurate at this time.
     pub(super) changed_after: u64,
     /// The restorable point when it was taken. The archives of the queues that it drops are complete up to there.
     pub(super) point: u64,
+    /// See [`Self::period`]. Release 0.5.0 does not write it.
+    pub(super) period: Option<Range<Reading>>,
 }
 
 impl ManifestRef {
+    /// The period in which the definitions changed to those of this manifest.
+    pub(super) fn period(&self) -> Range<Reading> {
+        self.period.clone().unwrap_or(Reading { era: 0, time: self.changed_after }..Reading { era: 0, time: self.time })
+    }
+
     pub(super) fn key(&self, cluster: u64) -> String {
         format!("{}/{:015}-{}", directory(cluster), self.time, self.digest)
     }

@@ -3,15 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
-use warren_replication::types::{Process, QueueId, is_ahead};
+use warren_replication::types::{MAX_CLOCK_SKEW, Process, QueueId, is_ahead};
 
 use super::document;
 use super::manifest::ManifestRef;
+use super::timeline::{Jump, Reading, Timeline};
+use crate::save::millis;
+
+/// How much faster than real time the restore window may move, to catch up after downtime.
+const CATCH_UP_FACTOR: u32 = 2;
 
 /// Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -28,7 +34,7 @@ pub(super) struct Marker {
     pub(super) history: History,
     /// The earliest restorable time.
     pub(super) since: u64,
-    /// The restorable point.
+    /// The restorable point that all queues have reached.
     pub(super) point: Option<u64>,
     /// Ascending by time.
     pub(super) manifests: Vec<ManifestRef>,
@@ -36,9 +42,19 @@ pub(super) struct Marker {
     pub(super) next_queue: QueueId,
     /// The processes that have published heads, by their random IDs.
     pub(super) authors: BTreeMap<u64, Author>,
-    /// The times that the cluster's clock passes twice, because it was set back.
+    /// The point that the other queues reached while some were stalled. Release 0.5.0 lacks this and the following fields.
+    pub(super) partial_point: Option<u64>,
+    /// When the controller's process began to serve.
+    pub(super) started: Option<u64>,
+    /// The clock in the last round. Unlike `time`, it can go back.
+    pub(super) clock: Option<Reading>,
+    /// A time that follows the clock, but not its jumps. The restore window ends here.
+    pub(super) steady_time: Option<u64>,
     #[serde(default)]
-    pub(super) repeated: Vec<Range<u64>>,
+    pub(super) timeline: Timeline,
+    /// The periods that a rollback of the cluster has undone. Other markers describe them.
+    #[serde(default)]
+    pub(super) rolled_back: Vec<Range<u64>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,6 +63,9 @@ pub(super) struct Author {
     pub(super) pages: usize,
     /// When the controller found that the catalog had replaced the process.
     pub(super) retired_at: Option<u64>,
+    /// The time up to which its pages are known to be accurate.
+    #[serde(default)]
+    pub(super) confirmed_at: u64,
 }
 
 impl Marker {
@@ -58,27 +77,54 @@ impl Marker {
         format!("{}/{:015}", self.directory(), self.time)
     }
 
-    /// Records it if the clock was set back since an earlier round. `round` is the usual maximum of milliseconds between
-    /// two rounds.
-    pub(super) fn observe_clock(&mut self, now: u64, round: u64) {
-        self.repeated.retain(|times| times.end >= self.since);
-        if !is_ahead(self.time, now) {
+    /// The latest time that can be restored for the queues that are not stalled.
+    pub(super) fn latest(&self) -> Option<u64> {
+        self.point.max(self.partial_point)
+    }
+
+    pub(super) fn last_reading(&self) -> Reading {
+        self.clock.unwrap_or(Reading { era: 0, time: self.time })
+    }
+
+    /// Records a jump. The points move back with the clock, or they would vouch for messages that are yet to come.
+    pub(super) fn record_jump(&mut self, jump: Jump) {
+        self.timeline.push(jump);
+        if !jump.is_backward() {
             return;
         }
-        let end = self.time.saturating_add(round);
-        match self.repeated.iter_mut().find(|times| times.contains(&now)) {
-            Some(known) => known.end = known.end.max(end),
-            None => self.repeated.push(now.saturating_sub(round)..end),
+        let points = self.point.iter_mut().chain(&mut self.partial_point);
+        let confirmed = self.authors.values_mut().map(|author| &mut author.confirmed_at);
+        for time in points.chain(confirmed).filter(|time| **time > jump.to) {
+            *time = time.saturating_sub(jump.from - jump.to);
         }
-        // The queues of a postdated manifest exist already, so restores from now on must include them.
-        for manifest in &mut self.manifests {
-            manifest.changed_after = manifest.changed_after.min(now.saturating_sub(round));
+        self.since = self.since.min(self.point.unwrap_or(jump.to));
+    }
+
+    /// Infers a jump from a new controller's first reading. `round` is the usual maximum time between two rounds.
+    pub(super) fn resume_clock(&mut self, now: u64, round: Duration) {
+        let last = self.last_reading().time;
+        let from = last.saturating_add(millis(round));
+        let to = now.saturating_sub(millis(round));
+        if is_ahead(last, now) || to > from.saturating_add(MAX_CLOCK_SKEW) {
+            self.record_jump(Jump { from, to, is_observed: false });
         }
     }
 
-    /// The highest timestamp that the clock had given out before it was set back and reached `time`; 0 if it was not.
-    pub(super) fn repeated_until(&self, time: u64) -> u64 {
-        self.repeated.iter().filter(|times| times.contains(&time)).map(|times| times.end).max().unwrap_or(0)
+    /// Moves the restore window, `elapsed` after the previous round by the monotonic clock. It never passes the point.
+    pub(super) fn move_window(&mut self, now: u64, elapsed: Duration, window: Duration) {
+        let before = self.steady_time.unwrap_or(if self.time == 0 { now } else { self.time.min(now) });
+        let steady_time = now.clamp(before, before.saturating_add(millis(elapsed * CATCH_UP_FACTOR)));
+        self.steady_time = Some(steady_time);
+        self.clock = Some(self.timeline.reading(now));
+        // The newest key must sort last, even if the clock has gone back.
+        self.time = now.max(self.time.saturating_add(1));
+        let start = steady_time.min(now).saturating_sub(millis(window));
+        let since = start.min(self.point.unwrap_or(0)).max(self.since);
+        self.since = since;
+        let expired = self.manifests.partition_point(|manifest| manifest.time <= since).saturating_sub(1);
+        self.manifests.drain(..expired);
+        self.timeline.expire(since);
+        self.rolled_back.retain(|period| period.end >= since);
     }
 
     /// Whether the other marker is from an earlier controller of the same cluster. Histories alone do not show that: a
@@ -118,21 +164,25 @@ pub(super) async fn newest(bucket: &Bucket, keys: &[String]) -> Result<Marker, B
 mod tests {
     use super::*;
 
+    const WINDOW: Duration = Duration::from_secs(100);
+    const ROUND: Duration = Duration::from_secs(1);
+
     #[test]
-    fn a_clock_that_is_set_back_is_recorded_once_for_the_restore_window() {
-        let mut marker = Marker { time: 100_000, ..Marker::default() };
-        marker.observe_clock(96_000, 1_000);
-        assert!(marker.repeated.is_empty());
-        for now in [30_000, 31_000, 200_000] {
-            marker.observe_clock(now, 1_000);
-            assert_eq!(marker.repeated.len(), 1);
-        }
-        assert_eq!(
-            [20_000, 29_500, 100_000, 101_000].map(|time| marker.repeated_until(time)),
-            [0, 101_000, 101_000, 0]
-        );
-        marker.since = 150_000;
-        marker.observe_clock(200_000, 1_000);
-        assert!(marker.repeated.is_empty());
+    fn the_window_follows_neither_a_jump_nor_passes_a_stalled_point() {
+        let mut marker = Marker { time: 500_000, point: Some(9_000_000), ..Marker::default() };
+        marker.move_window(9_000_000, ROUND, WINDOW);
+        assert_eq!(marker.since, 402_000);
+        marker.record_jump(Jump { from: 9_001_000, to: 502_000, is_observed: true });
+        assert_eq!(marker.point, Some(501_000));
+        marker.move_window(1_502_000, 1_000 * ROUND, WINDOW);
+        assert_eq!(marker.since, 501_000);
+    }
+
+    #[test]
+    fn an_inherited_window_in_the_future_returns_to_the_present() {
+        let mut marker = Marker { time: 9_000_000, since: 8_900_000, point: Some(9_000_000), ..Marker::default() };
+        marker.resume_clock(500_000, ROUND);
+        marker.move_window(500_000, ROUND, WINDOW);
+        assert_eq!((marker.since, marker.point), (498_000, Some(498_000)));
     }
 }

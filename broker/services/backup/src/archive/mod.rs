@@ -11,6 +11,7 @@
 //! ends. It therefore notices every lost object, and ignores those of deposed leaders and of copies of the cluster.
 //! Many queues depend on each of these documents, so heads and manifests are stored twice, and a marker has a spare.
 
+mod branches;
 mod contents;
 mod controller;
 mod cut;
@@ -21,8 +22,10 @@ mod manifest;
 mod marker;
 mod plan;
 mod points;
+mod proof;
 mod replay;
 mod saved_window;
+mod timeline;
 
 use chrono::{DateTime, SecondsFormat};
 use warren_bucket::BucketError;
@@ -45,6 +48,12 @@ pub enum ArchiveError {
     /// The bucket is unavailable, or an object is missing or damaged.
     #[error(transparent)]
     Bucket(#[from] BucketError),
+}
+
+impl ArchiveError {
+    fn is_temporary(&self) -> bool {
+        matches!(self, Self::Bucket(BucketError::Unavailable(_)))
+    }
 }
 
 /// Formats milliseconds since 1970 as `--at` accepts them.

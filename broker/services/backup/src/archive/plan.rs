@@ -10,12 +10,13 @@ use warren_membership::clock;
 use warren_replication::record;
 use warren_replication::types::QueueId;
 
+use super::branches::Branches;
 use super::contents::QueueRequest;
 use super::declarations::Missed;
 use super::heads::{self, Head};
 use super::manifest::{ListedQueue, Manifest};
 use super::marker::{self, Marker};
-use super::{ArchiveError, RestorePoints, document, rfc3339, unless_lost};
+use super::{ArchiveError, CLOCK_MARGIN, RestorePoints, document, rfc3339, unless_lost};
 use crate::Backups;
 
 impl Backups {
@@ -36,55 +37,77 @@ impl Backups {
     /// The cluster is ambiguous, the time is outside its window, or the bucket cannot be read.
     pub async fn archive_plan(&self, cluster: Option<&str>, time: Option<u64>) -> Result<ArchivePlan, ArchiveError> {
         let (bucket, mut damage) = (self.bucket()?, Vec::new());
-        let marker = select_marker(bucket, cluster, &mut damage).await?;
-        let time = check_time(&marker, time).map_err(ArchiveError::NotRestorable)?;
-        let (earlier, later) = marker.manifests.split_at(marker.manifests.partition_point(|it| it.time <= time));
-        let current = earlier.last().ok_or_else(|| BucketError::Damaged(marker.key()))?;
-        let mut manifest: Manifest = document::get_either(bucket, &current.key(marker.cluster)).await?;
-        let point = later.first().map_or(time, |next| next.point.min(time));
-        let mut heads = heads::read(bucket, &marker, point, &mut damage).await?;
-        let mut short_lived = ShortLivedQueues::default();
-        // A manifest is dated after its export, so a queue that was declared during the export is in the one after it.
-        for next in &later[..later.iter().take_while(|next| next.changed_after < time).count()] {
-            let mut next: Manifest = document::get_either(bucket, &next.key(marker.cluster)).await?;
-            if let Some(Missed { queues, .. }) = next.missed.take() {
-                short_lived.named.extend(queues.named);
-                short_lived.has_unnamed |= queues.has_unnamed;
-            }
-            add_declared(bucket, &mut manifest, next, &mut heads, time, &mut damage).await?;
-        }
-        // The restorable point vouches only for the queues that were still archived when it passed the time.
-        let mut vouched: Option<BTreeSet<QueueId>> = None;
-        if let Some(last) = later.iter().rfind(|later| later.point < time) {
-            let last: Manifest = document::get_either(bucket, &last.key(marker.cluster)).await?;
-            vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
-        }
-        let repeated_until = marker.repeated_until(time);
-        let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
-            let is_dropped = vouched.as_ref().is_some_and(|vouched| !vouched.contains(&id));
-            let complete_at = later.first().filter(|_| is_dropped).map_or(time, |next| next.point);
-            let head = heads.remove(&id).or_else(|| is_dropped.then(Head::default));
-            let request =
-                QueueRequest { cluster: marker.cluster, queue: id, kind, head, time, complete_at, repeated_until };
-            ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
-        });
-        let (cluster, definitions) = (manifest.cluster, manifest.definitions);
-        Ok(ArchivePlan {
-            cluster,
-            number: marker.cluster,
-            time,
-            definitions,
-            queues: queues.collect(),
-            short_lived,
-            damage,
-        })
+        let marker = select_marker(bucket, cluster, time, &mut damage).await?;
+        plan(bucket, &marker, time, damage).await
     }
+}
+
+/// Plans a restore from one marker. `damage` has the lost objects that are known so far.
+pub(super) async fn plan(
+    bucket: &Bucket,
+    marker: &Marker,
+    time: Option<u64>,
+    mut damage: Vec<String>,
+) -> Result<ArchivePlan, ArchiveError> {
+    let time = check_time(marker, time).map_err(ArchiveError::NotRestorable)?;
+    let (reading, clock) = marker.timeline.locate(time);
+    let (earlier, later) = marker.manifests.split_at(marker.manifests.partition_point(|it| it.period().end <= reading));
+    let too_early = || ArchiveError::NotRestorable(format!("{} is before the restore window", rfc3339(time)));
+    let current = earlier.last().ok_or_else(too_early)?;
+    let mut manifest: Manifest = document::get_either(bucket, &current.key(marker.cluster)).await?;
+    let common_point = marker.point.unwrap_or(0).min(time);
+    let point = later.first().map_or(common_point, |next| next.point.min(common_point));
+    let mut heads = heads::read(bucket, marker, point, &mut damage).await?;
+    let mut short_lived = ShortLivedQueues::default();
+    // A manifest is dated after its export, so a queue that was declared during the export is in the one after it.
+    for next in &later[..later.iter().take_while(|next| next.period().start < reading).count()] {
+        let mut next: Manifest = document::get_either(bucket, &next.key(marker.cluster)).await?;
+        if let Some(Missed { queues, .. }) = next.missed.take() {
+            short_lived.named.extend(queues.named);
+            short_lived.has_unnamed |= queues.has_unnamed;
+        }
+        add_declared(bucket, &mut manifest, next, &mut heads, time, &mut damage).await?;
+    }
+    // The restorable point vouches only for the queues that were still archived when it passed the time.
+    let mut vouched: Option<BTreeSet<QueueId>> = None;
+    if let Some(last) = later.iter().rfind(|later| later.point < time) {
+        let last: Manifest = document::get_either(bucket, &last.key(marker.cluster)).await?;
+        vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
+    }
+    let rolled_back_from = marker.rolled_back.iter().find(|it| it.start < time && time < it.end).map(|it| it.start);
+    let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
+        let is_dropped = vouched.as_ref().is_some_and(|vouched| !vouched.contains(&id));
+        let heads = heads.remove(&id).unwrap_or_default();
+        let request = QueueRequest {
+            cluster: marker.cluster,
+            queue: id,
+            kind,
+            branches: Branches::at(time, &heads),
+            head: heads.into_iter().next().or_else(|| is_dropped.then(Head::default)),
+            time,
+            complete_at: if is_dropped { point } else { common_point },
+            clock: clock.clone(),
+            rolled_back_from,
+        };
+        ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
+    });
+    let (cluster, definitions) = (manifest.cluster, manifest.definitions);
+    Ok(ArchivePlan {
+        cluster,
+        number: marker.cluster,
+        time,
+        definitions,
+        queues: queues.collect(),
+        short_lived,
+        damage,
+    })
 }
 
 /// Finds the newest marker of the wanted cluster. Copies of a cluster have the ID of their controller as a suffix.
 async fn select_marker(
     bucket: &Bucket,
     wanted: Option<&str>,
+    time: Option<u64>,
     damage: &mut Vec<String>,
 ) -> Result<Marker, ArchiveError> {
     let (mut choices, mut matching) = (Vec::new(), Vec::new());
@@ -97,11 +120,13 @@ async fn select_marker(
             markers.extend(unless_lost(marker, |error| damage.extend(is_wanted.then_some(error)))?);
         }
         let newest: Vec<_> = markers.iter().filter(|it| !markers.iter().any(|other| other.succeeds(it))).collect();
+        let current = time.and_then(|time| current_at(time, &newest, &markers));
         for &marker in &newest {
             let full = format!("{directory}-{:016x}", marker.controller);
-            let point = marker.point.map_or_else(|| "nothing yet".to_owned(), |it| format!("up to {}", rfc3339(it)));
+            let point = marker.latest().map_or_else(|| "nothing yet".to_owned(), |it| format!("up to {}", rfc3339(it)));
             choices.push(format!("{} ('{}', {point})", if newest.len() > 1 { &full } else { &directory }, marker.name));
-            if wanted.is_none_or(|wanted| wanted == directory || wanted == full) {
+            let is_current = current.is_none_or(|current| current.controller == marker.controller);
+            if wanted == Some(full.as_str()) || is_current && wanted.is_none_or(|wanted| wanted == directory) {
                 matching.push(marker.clone());
             }
         }
@@ -119,8 +144,22 @@ async fn select_marker(
     Err(ArchiveError::NotRestorable(reason))
 }
 
+/// Among the newest markers of a cluster's branches, finds the one that was current at a time. A rollback starts a branch
+/// after the previous one has stopped. There is no result if branches ran concurrently, as copies do.
+fn current_at<'a>(time: u64, newest: &[&'a Marker], all: &[Marker]) -> Option<&'a Marker> {
+    let start = |branch: &Marker| {
+        let is_shared = |marker: &Marker| newest.iter().filter(|it| it.succeeds(marker)).count() > 1;
+        let own = all.iter().filter(|it| it.controller == branch.controller || branch.succeeds(it) && !is_shared(it));
+        own.map(|it| it.started.unwrap_or(it.took_over.saturating_sub(CLOCK_MARGIN))).min().unwrap_or(0)
+    };
+    let mut branches = newest.to_vec();
+    branches.sort_by_cached_key(|branch| start(branch));
+    let is_sequential = branches.windows(2).all(|pair| pair[0].last_reading().time < start(pair[1]));
+    branches.iter().rfind(|branch| start(branch) <= time).or(branches.first()).copied().filter(|_| is_sequential)
+}
+
 fn check_time(marker: &Marker, time: Option<u64>) -> Result<u64, String> {
-    let point = marker.point.ok_or("the cluster has no restorable point yet: its first uploads are not complete")?;
+    let point = marker.latest().ok_or("the cluster has no restorable point yet: its first uploads are not complete")?;
     let time = time.unwrap_or(point);
     let problem = match time {
         time if (marker.since..=point).contains(&time) => return Ok(time),
@@ -137,7 +176,7 @@ async fn add_declared(
     bucket: &Bucket,
     manifest: &mut Manifest,
     next: Manifest,
-    heads: &mut BTreeMap<QueueId, Head>,
+    heads: &mut BTreeMap<QueueId, Vec<Head>>,
     time: u64,
     damage: &mut Vec<String>,
 ) -> Result<(), BucketError> {
@@ -150,8 +189,9 @@ async fn add_declared(
     // Of two queues with the same name, the later one counts from its first entry on.
     let mut replaced = BTreeSet::new();
     for queue in &added {
-        // The point has passed the time, so a queue without a head was declared later.
-        let run = heads.entry(queue.id).or_default().runs.first().copied();
+        // If the point has passed the time, a queue without a head was declared later.
+        let heads = heads.entry(queue.id).or_insert_with(|| vec![Head::default()]);
+        let run = heads.iter().rev().find_map(|head| head.runs.first().copied());
         if let Some(run) = run.filter(|_| deleted.contains(&name(queue))) {
             let entries = bucket.read_entries(queue.id, run, run.first, 1).await;
             let entries = unless_lost(entries, |error| damage.push(error))?.unwrap_or_default();

@@ -7,18 +7,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use warren_archive::Archiver;
+use tokio::sync::{Notify, watch};
+use warren_archive::{Archiver, Horizon};
 use warren_broker::shard::Shards;
 use warren_bucket::Bucket;
 use warren_bucket::keys::cluster_directory;
-use warren_http_client::model::{ArchiveNodeRow, ArchiveView};
+use warren_http_client::model::{ArchiveNodeRow, ArchiveProof, ArchiveView, StalledQueue};
 use warren_membership::{Membership, clock};
 use warren_replication::types::{Process, QueueId};
 use warren_service::Cluster;
 
 use super::controller::{Controller, leaders};
 use super::declarations::Declarations;
-use super::heads::{Heads, REWRITE_PERIOD};
+use super::heads::{Heads, Observation, REWRITE_PERIOD};
+use super::marker::Marker;
+use super::proof::Prover;
 use super::saved_window::{SavedWindow, Window};
 use super::{document, rfc3339};
 use crate::save::millis;
@@ -40,16 +43,32 @@ pub(super) struct Coverage {
     pub(super) first_uncovered: Option<QueueId>,
     /// The heads include everything that was confirmed at this time, in milliseconds since 1970.
     pub(super) current_at: u64,
+    /// Each head's own statement of its completeness holds up to this time.
+    #[serde(default)]
+    pub(super) confirmed_at: u64,
 }
 
 /// The controller's conclusions. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Verdict {
     pub(super) term: u64,
     pub(super) window: Option<Window>,
     pub(super) may_delete_until: u64,
     pub(super) error: Option<String>,
     pub(super) conflict: Option<String>,
+    pub(super) latest: Option<u64>,
+    pub(super) steady_time: u64,
+    pub(super) stalled_queues: u64,
+    pub(super) stalled: Vec<StalledQueue>,
+    pub(super) proof: Option<Proof>,
+}
+
+/// A proof with the time of its point, from which each node derives the age.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Proof {
+    point: u64,
+    result: ArchiveProof,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -67,6 +86,8 @@ struct Known {
     error: Option<String>,
     nodes: Vec<ArchiveNodeRow>,
     verdict: Verdict,
+    /// This node's last proof in its current term as the controller.
+    proof: Option<Proof>,
 }
 
 /// Maintains the restorable point, and permits the archiver to delete while no copy of the cluster shares the bucket.
@@ -91,14 +112,19 @@ impl RestorePoints {
     #[must_use]
     pub fn view(&self) -> ArchiveView {
         let known = self.known.lock();
-        let Verdict { window, error, conflict, .. } = known.verdict.clone();
+        let Verdict { window, error, conflict, latest, stalled_queues, stalled, proof, .. } = known.verdict.clone();
+        let age_seconds = |point: u64| clock::wall().saturating_sub(point) / 1_000;
         ArchiveView {
             enabled: self.archiver.bucket().is_some(),
             url: self.archiver.bucket().map(|bucket| bucket.url().to_owned()),
             cluster: cluster_directory(self.cluster.cluster_number()),
             restorable_since: window.map(|(since, _)| rfc3339(since)),
             restorable_at: window.map(|(_, point)| rfc3339(point)),
-            restorable_age_seconds: window.map(|(_, point)| clock::wall().saturating_sub(point) / 1_000),
+            restorable_age_seconds: window.map(|(_, point)| age_seconds(point)),
+            latest_at: latest.or(window.map(|(_, point)| point)).map(rfc3339),
+            stalled_queues,
+            stalled,
+            proof: proof.map(|proof| ArchiveProof { age_seconds: age_seconds(proof.point), ..proof.result }),
             error,
             conflict,
             nodes: known.nodes.clone(),
@@ -113,10 +139,13 @@ impl RestorePoints {
         let saved = SavedWindow::new(data, bucket.url(), self.cluster.cluster_number());
         let window = saved.load().await;
         self.known.lock().verdict.window = window;
+        let clock_jumped = Notify::new();
+        let (markers, to_prove) = watch::channel(Marker::default());
         tokio::join!(
             self.publish_heads(bucket, shards),
-            self.control(bucket),
-            self.follow(&saved),
+            self.control(bucket, &clock_jumped, markers),
+            self.prove(bucket, to_prove),
+            self.follow(&saved, &clock_jumped),
             self.observe_declarations()
         );
     }
@@ -144,8 +173,15 @@ impl RestorePoints {
             let (now, applied) = (clock::wall(), *self.membership.applied().borrow());
             // The first time precedes the heads, and the second one accounts for queues that were just taken over.
             let earlier = self.archiver.status().current_at;
-            for queue in self.archiver.take_changed() {
-                has_moved |= heads.update(queue, shards.archive_progress(queue).await, now);
+            let changes = self.archiver.take_changed();
+            let steady_time = self.known.lock().verdict.steady_time;
+            for (queue, completeness) in changes.queues {
+                let observed = shards.archive_progress(queue).await.map(|progress| {
+                    let unclean =
+                        self.cluster.catalog().queue(queue).map(|it| it.assignment.unclean).unwrap_or_default();
+                    Observation { progress, completeness, unclean }
+                });
+                has_moved |= heads.update(queue, observed, clock::wall().max(steady_time));
             }
             coverage.current_at = earlier.min(self.archiver.status().current_at);
             if std::mem::replace(&mut round, now / interval) == round {
@@ -156,6 +192,12 @@ impl RestorePoints {
                 let uncovered =
                     leaders(&catalog).filter(|(id, (epoch, leader))| *leader == me && heads.epoch(*id) != Some(*epoch));
                 (coverage.applied, coverage.first_uncovered) = (applied, uncovered.map(|(id, _)| id).min());
+            }
+            // A deposed leader must not vouch for a time at which its successor confirmed messages.
+            if !heads.is_empty() && self.membership.try_catch_up().await {
+                let catalog = self.cluster.catalog();
+                coverage.confirmed_at =
+                    heads.confirm(changes.known_until, |id| Some(catalog.queue(id)?.assignment.epoch));
             }
             if now.abs_diff(renewed) >= REWRITE_PERIOD {
                 heads.renew(self.known.lock().verdict.window.map_or(0, |(since, _)| since));
@@ -171,24 +213,63 @@ impl RestorePoints {
         }
     }
 
-    async fn control(&self, bucket: &Bucket) {
+    async fn control(&self, bucket: &Bucket, clock_jumped: &Notify, markers: watch::Sender<Marker>) {
+        let started = clock::now();
         let mut controller: Option<Controller<'_>> = None;
         loop {
-            clock::tick(self.archiver.settings().interval).await;
+            // Only this process's memory has the jump until a round records it.
+            tokio::select! {
+                () = clock::tick(self.archiver.settings().interval) => {}
+                () = clock_jumped.notified() => {}
+            }
             // By then, the reports of this interval have usually arrived.
             tokio::time::sleep(2 * self.step()).await;
             let term = self.leading_term();
-            controller.take_if(|controller| Some(controller.term()) != term);
+            if controller.take_if(|controller| Some(controller.term()) != term).is_some() {
+                self.known.lock().proof = None;
+            }
             let Some(term) = term else { continue };
-            let mut verdict = controller.get_or_insert_with(|| Controller::new(self, bucket, term)).round().await;
+            let controller = controller.get_or_insert_with(|| Controller::new(self, bucket, term, started));
+            let mut verdict = controller.round().await;
+            if verdict.latest.is_some() && verdict.latest == controller.marker().latest() {
+                markers.send_replace(controller.marker().clone());
+            }
+            verdict.proof.clone_from(&self.known.lock().proof);
             (verdict.error, verdict.conflict) = (verdict.error.map(shorten), verdict.conflict.map(shorten));
             self.report(|known| known.own.verdict = Some(verdict)).await;
         }
     }
 
+    /// Proves some of the markers that this node has written. A slow proof does not delay the rounds.
+    async fn prove(&self, bucket: &Bucket, mut markers: watch::Receiver<Marker>) {
+        let mut prover = Prover::default();
+        while markers.changed().await.is_ok() {
+            // A new controller continues its predecessor's schedule.
+            let interval = self.archiver.settings().proof_interval;
+            let is_recent = |proof: &Proof| clock::wall().abs_diff(proof.point) < millis(interval);
+            if self.known.lock().verdict.proof.as_ref().is_some_and(is_recent) {
+                continue;
+            }
+            let marker = markers.borrow_and_update().clone();
+            if let Some((mut result, point)) = prover.prove(bucket, &marker).await.zip(marker.latest()) {
+                result.error = result.error.map(shorten);
+                self.known.lock().proof = Some(Proof { point, result });
+            }
+            tokio::time::sleep(interval).await;
+            // The node may no longer be the controller.
+            markers.mark_unchanged();
+        }
+    }
+
     /// Exchanges reports. It never waits for the bucket, so the view stays current during an outage.
-    async fn follow(&self, saved: &SavedWindow) {
+    async fn follow(&self, saved: &SavedWindow, clock_jumped: &Notify) {
+        let mut checked = clock::now();
         loop {
+            let (reading, jumps) = clock::jumps_since(checked);
+            checked = reading.now;
+            if !jumps.is_empty() {
+                clock_jumped.notify_one();
+            }
             self.report(|_| {}).await;
             let (reports, live) = (self.reports().await, self.cluster.live());
             let alive = reports.iter().filter(|(process, _)| live.contains(process));
@@ -201,12 +282,17 @@ impl RestorePoints {
                 if let Some(verdict) = newest.filter(|verdict| verdict.term >= known.verdict.term) {
                     // A new controller knows no window until a round succeeds. If it finds none then, there is none.
                     let window = verdict.window.or_else(|| before.filter(|_| verdict.error.is_some()));
-                    known.verdict = Verdict { window, ..verdict };
+                    let proof = verdict.proof.or_else(|| known.verdict.proof.take());
+                    known.verdict = Verdict { window, proof, ..verdict };
                 }
                 known.nodes = nodes;
                 (before, known.verdict.window, known.verdict.may_delete_until)
             };
-            self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())));
+            let horizon = Horizon {
+                since: window.map_or(0, |(since, _)| since),
+                steady_time: self.known.lock().verdict.steady_time,
+            };
+            self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())), horizon);
             if window != before {
                 saved.save(window).await;
             }

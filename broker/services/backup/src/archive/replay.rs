@@ -13,10 +13,10 @@ use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
 use warren_replication::record::{Entry, Record};
-use warren_replication::types::{Index, QueueId, is_ahead};
+use warren_replication::types::{Epoch, Index, Position, QueueId, is_ahead};
 
 use super::contents::QueueRequest;
-use super::cut::Cut;
+use super::cut::{Cut, has_clock_time};
 use super::heads::Head;
 use super::{ArchiveError, CLOCK_MARGIN, rfc3339, unless_lost};
 
@@ -67,22 +67,59 @@ impl<'a> Entries<'a> {
     }
 }
 
+/// The reason why a replay has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The archive has no more entries.
+    #[default]
+    Head,
+    /// The next entries were never archived.
+    Hole,
+    /// The same leader wrote the next entry after the time, so nothing is missing.
+    LaterEntry,
+    /// Another leader wrote it. Nothing is missing, unless the disks were rolled back in between.
+    Failover,
+    /// The leader of this epoch wrote it, and may have lacked entries.
+    UncleanElection(Epoch),
+    /// A wrong clock may have stamped the last entry or the next one.
+    UncertainTime,
+}
+
+impl Ending {
+    pub(super) fn fork(self) -> Option<Epoch> {
+        if let Self::UncleanElection(epoch) = self { Some(epoch) } else { None }
+    }
+}
+
 /// A queue's past state.
 #[derive(Default)]
 pub(super) struct Past {
     pub(super) replay: Replay,
+    /// The runs of the replayed branch.
+    pub(super) runs: Vec<Run>,
     /// The latest time of the replayed entries, up to the requested one. That of the state may be postdated.
-    time: u64,
+    pub(super) time: u64,
     /// No earlier entry has a live message.
     pub(super) needed: Index,
-    /// Set if later changes up to the requested time may be missing.
-    pub(super) ends_at: Option<u64>,
+    pub(super) ending: Ending,
     /// Whether consumer offsets from within the margin were left out.
     pub(super) has_earlier_positions: bool,
     pub(super) damage: Option<String>,
 }
 
 impl Past {
+    pub(super) fn position(&self) -> Position {
+        self.replay.state().applied()
+    }
+
+    fn ending_before(&self, next: &Entry) -> Ending {
+        match next.position.epoch {
+            epoch if next.is_unclean_start() => Ending::UncleanElection(epoch),
+            epoch if epoch == self.position().epoch => Ending::LaterEntry,
+            _ => Ending::Failover,
+        }
+    }
+
     fn of_checkpoint(replay: Replay, checkpoint: ArchivedCheckpoint) -> Self {
         let time = replay.state().time().min(checkpoint.time);
         Self { replay, time, needed: checkpoint.needed, ..Self::default() }
@@ -104,32 +141,46 @@ impl Past {
 }
 
 pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
-    let &QueueRequest { queue, time, complete_at, repeated_until, .. } = request;
+    let &QueueRequest { queue, time, ref clock, .. } = request;
     let mut past = start(bucket, request, head).await?;
     let applied = past.replay.state().applied().index;
     let last = reach(head, applied);
     let mut entries = Entries::new(bucket, queue, &head.runs, applied.next(), last);
     let mut cut: Option<Cut> = None;
     let mut previous_time = past.time;
+    let settled_until = time.saturating_sub(CLOCK_MARGIN);
+    past.ending = if last < head.end { Ending::Hole } else { Ending::Head };
     while let Some((index, entry)) = entries.next().await? {
         let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
         let entry = Entry::decode(&entry).map_err(damaged)?;
-        if cut.is_none() && past.time.max(entry.time) > time.saturating_sub(CLOCK_MARGIN) {
+        // A cut would take backdated entries for earlier ones, so the replay then ends at the first later entry.
+        if cut.is_none() && clock.backdated.is_empty() && past.time.max(entry.time) > settled_until {
             cut = Some(Cut::find(bucket, queue, &head.runs, (index, last), time).await?);
         }
-        if entry.time > time && cut.is_some_and(|cut| index > cut.published) {
+        let is_backdated =
+            clock.may_be_backdated(entry.time) && is_ahead(past.time, entry.time) && has_clock_time(&entry);
+        if is_backdated || entry.time > time && cut.is_none_or(|cut| index > cut.published) {
             // If the log does not show the correction of a known clock error, this entry may be from before it.
-            let is_corrected = is_ahead(past.replay.state().time(), previous_time.min(entry.time));
-            let may_be_postdated = entry.time <= repeated_until && !is_corrected;
-            // An unclean election may have dropped entries from before the time.
-            let ends_at = (may_be_postdated || entry.is_unclean_start()).then_some(past.time);
-            return Ok(Past { ends_at, damage: entries.damage, ..past });
+            let highest = past.replay.state().time();
+            let is_corrected = is_ahead(highest, previous_time.min(entry.time))
+                && clock.postdated.len() == 1
+                && clock.may_be_postdated(highest);
+            let is_uncertain = clock.may_be_postdated(entry.time) && !is_corrected;
+            past.ending = if is_uncertain && !entry.is_unclean_start() {
+                Ending::UncertainTime
+            } else {
+                past.ending_before(&entry)
+            };
+            break;
         }
         previous_time = entry.time;
-        past.apply(entry, time, cut.is_none_or(|cut| index <= cut.settled));
+        let is_before_margin = cut.map_or(past.time.max(entry.time) <= settled_until, |cut| index <= cut.settled);
+        past.apply(entry, time, is_before_margin);
     }
-    let end = past.time.max(if last < head.end { 0 } else { complete_at });
-    Ok(Past { ends_at: (end < time).then_some(end), damage: entries.damage, ..past })
+    if clock.may_be_backdated(past.time) {
+        past.ending = Ending::UncertainTime;
+    }
+    Ok(Past { runs: head.runs.clone(), damage: entries.damage.or(past.damage), ..past })
 }
 
 /// The last entry that follows this one without a gap.
@@ -138,12 +189,13 @@ fn reach(head: &Head, from: Index) -> Index {
 }
 
 /// The state to replay from: the newest one before the margin, or else the oldest one within it.
-async fn start(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
+pub(super) async fn start(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
     let &QueueRequest { cluster, queue, time, .. } = request;
     if head.end == Index(0) && head.checkpoint.is_none_or(|checkpoint| checkpoint.time > time) {
         return Ok(Past::default());
     }
     let mut keys = checkpoints(bucket, cluster, queue, head).await?;
+    keys.retain(|key| !request.clock.may_be_backdated(key.checkpoint.time));
     // A replay cannot cross a gap, so it must start after the last one before the time.
     let passed = keys.iter().map(|key| key.checkpoint).filter(|it| it.time <= time).map(|it| it.at.index).max();
     let is_connected = |from| reach(head, from) >= passed.unwrap_or(Index(1)).min(head.end);

@@ -58,7 +58,7 @@ impl Scope {
 
 impl Metrics {
     /// Renders metrics in the OpenMetrics text format. Warren's own metrics include `standby_lag` if this site is a
-    /// standby, the age of the restorable point in seconds, and the lag of each of `group_topics` in the partitions
+    /// standby, the state of the cluster's archive, and the lag of each of `group_topics` in the partitions
     /// that this node leads.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Metrics {
         &self,
         scope: &Scope,
         standby_lag: Option<StandbyLag>,
-        restorable_age: Option<u64>,
+        archive_view: &warren_http_client::model::ArchiveView,
         group_topics: &GroupTopics,
     ) -> Result<String, std::fmt::Error> {
         let statuses = self.queues.statuses().await;
@@ -97,7 +97,7 @@ impl Metrics {
                 standby(own, lag);
             }
             if let Some(archiver) = &self.archiver {
-                archive::register(own, &archiver.status(), restorable_age, &led);
+                archive::register(own, &archiver.status(), archive_view, &led);
             }
             process(own);
         }

@@ -7,11 +7,12 @@ use warren_replication::record::Layout;
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session, SessionKind};
 
 use super::*;
+use crate::archive::branches::{self, Branches, Cause, Gap};
 use crate::archive::manifest::Kind;
-use Step::{Ack, Copied, Publish};
+use crate::archive::timeline::ClockErrors;
+use Step::{Ack, Copied, Elected, Publish, Restarted};
 
 const QUEUE: QueueId = QueueId(7);
-const WRITER: WriterId = WriterId { cluster: 1, nonce: 2 };
 const PROCESS: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
 
 #[derive(Clone, Copy)]
@@ -19,6 +20,10 @@ enum Step {
     Publish,
     Copied,
     Ack(u64),
+    /// The start of this epoch after an unclean election.
+    Elected(u64),
+    /// The start of this epoch without that mark.
+    Restarted(u64),
 }
 
 /// Entries with their timestamps in seconds.
@@ -27,6 +32,7 @@ type Log<'a> = &'a [(u64, Step)];
 fn encode(log: Log<'_>) -> Vec<Bytes> {
     let mut entries = Vec::new();
     let mut offset = 0;
+    let mut epoch = Epoch(1);
     for (&(seconds, step), index) in log.iter().zip(1..) {
         let publish = |kind| {
             let session = Session { kind, ..Session::new(PROCESS, index, 1, 0) };
@@ -35,39 +41,88 @@ fn encode(log: Log<'_>) -> Vec<Bytes> {
         let (record, messages) = match step {
             Publish => publish(SessionKind::Client),
             Copied => publish(SessionKind::Restore),
+            Elected(next) | Restarted(next) => {
+                epoch = Epoch(next);
+                (Record::EpochStart { leader: PROCESS, unclean: matches!(step, Elected(_)) }, Vec::new())
+            }
             Ack(acked) => (Record::Settle { reason: SettleReason::Acked, ranges: vec![(acked, acked)] }, Vec::new()),
         };
-        let position = Position { epoch: Epoch(1), index: Index(index) };
+        let position = Position { epoch, index: Index(index) };
         entries.push(Entry::encode(Layout::Block, position, Offset(offset), seconds * 1_000, &[record], &messages));
         offset += messages.len() as u64;
     }
     entries
 }
 
-/// Restores a log from objects of `per_object` entries each. Times are in seconds.
-async fn restore(log: Log<'_>, per_object: usize, time: u64, repeated_until: u64) -> Past {
-    let bucket = Bucket::in_memory();
-    let mut head = Head::default();
+/// Uploads a log in objects of `per_object` entries each, as the leader of this epoch.
+async fn upload(bucket: &Bucket, epoch: u64, log: Log<'_>, per_object: usize) -> Head {
+    let writer = WriterId { cluster: 1, nonce: epoch };
+    let at = Position { epoch: Epoch(epoch), index: Index(1) };
+    let checkpoint = Some(ArchivedCheckpoint { at, time: 0, needed: at.index });
+    let mut head = Head { epoch: at.epoch, checkpoint, ..Head::default() };
     for entries in encode(log).chunks(per_object) {
-        let mut builder = ObjectBuilder::new(QUEUE, WRITER, head.end.next());
+        let mut builder = ObjectBuilder::new(QUEUE, writer, head.end.next());
         entries.iter().for_each(|entry| builder.push_verified(entry).unwrap());
         head.end = builder.next_index().before();
         bucket.put_entries(builder.finish().unwrap()).await.unwrap();
     }
-    head.runs = vec![Run { writer: WRITER, first: Index(1), last: head.end }];
+    head.runs = vec![Run { writer, first: Index(1), last: head.end }];
+    head
+}
+
+/// The live offsets, and the gap.
+type Restored = (Vec<u64>, Option<Gap>);
+
+async fn restore_heads(bucket: &Bucket, heads: &[Head], seconds: u64, clock: ClockErrors) -> Restored {
+    let time = seconds * 1_000;
     let request = json!({
-        "cluster": 1, "queue": QUEUE, "kind": Kind::Stream,
-        "time": time * 1_000, "complete_at": time * 1_000, "repeated_until": repeated_until * 1_000,
+        "cluster": 1, "queue": QUEUE, "kind": Kind::Stream, "head": heads[0], "branches": Branches::at(time, heads),
+        "time": time, "complete_at": time, "clock": clock,
     });
-    replay(&bucket, &serde_json::from_value(request).unwrap(), &head).await.unwrap()
+    let (past, gap) = branches::restore(bucket, &serde_json::from_value(request).unwrap()).await.unwrap();
+    assert_eq!(past.damage, None);
+    (past.replay.state().live().iter_from(0).flatten().collect(), gap)
+}
+
+async fn restore(log: Log<'_>, per_object: usize, seconds: u64, clock: ClockErrors) -> Restored {
+    let bucket = Bucket::in_memory();
+    restore_heads(&bucket, &[upload(&bucket, 1, log, per_object).await], seconds, clock).await
 }
 
 async fn assert_restores(log: Log<'_>, time: u64, offsets: &[u64]) {
     for per_object in 1..=log.len() {
-        let past = restore(log, per_object, time, 0).await;
-        let live: Vec<u64> = past.replay.state().live().iter_from(0).flatten().collect();
-        assert_eq!((&*live, past.ends_at), (offsets, None), "at {time} s, with {per_object} entries per object");
+        let restored = restore(log, per_object, time, ClockErrors::default()).await;
+        assert_eq!(restored, (offsets.to_vec(), None), "at {time} s, with {per_object} entries per object");
     }
+}
+
+#[tokio::test]
+async fn each_time_is_restored_from_the_branch_that_was_current() {
+    for start in [Elected, Restarted] {
+        let bucket = Bucket::in_memory();
+        // The second branch starts empty, and the third one returns to a part of the first.
+        let first = upload(&bucket, 1, &[(10, Publish), (20, Publish), (30, Publish)], 2).await;
+        let second = upload(&bucket, 2, &[(60, start(2)), (70, Publish)], 2).await;
+        let third = upload(&bucket, 3, &[(10, Publish), (20, Publish), (100, start(3)), (101, Ack(0))], 2).await;
+        let heads = [third, Head { lacks_after: Some(80_000), ..second }, Head { lacks_after: Some(40_000), ..first }];
+        let at = async |seconds| restore_heads(&bucket, &heads, seconds, ClockErrors::default()).await;
+        let gap = |from| Some(Gap { from, cause: Cause::Discarded });
+        assert_eq!(at(15).await, (vec![0], None));
+        assert_eq!(at(25).await, (vec![0, 1], None));
+        assert_eq!(at(40).await, (vec![0, 1, 2], None));
+        assert_eq!(at(50).await, (vec![0, 1, 2], gap(40_000)));
+        assert_eq!(at(65).await, (vec![], None));
+        assert_eq!(at(90).await, (vec![0], gap(80_000)));
+        assert_eq!(at(110).await, (vec![1], None));
+    }
+}
+
+#[tokio::test]
+async fn a_backdated_settle_does_not_apply_to_an_earlier_time() {
+    let clock = || ClockErrors { backdated: vec![20_000..=30_000], ..ClockErrors::default() };
+    assert_eq!(restore(&[(80, Publish), (25, Ack(0)), (120, Publish)], 1, 90, clock()).await, (vec![0], None));
+    let (_, gap) = restore(&[(10, Publish), (25, Ack(0))], 1, 90, clock()).await;
+    assert_eq!(gap.unwrap().cause, Cause::Clock);
 }
 
 #[tokio::test]
@@ -101,11 +156,12 @@ async fn postdated_entries_that_may_precede_the_time_only_add_messages() {
 
 #[tokio::test]
 async fn a_cut_at_an_entry_that_may_be_postdated_is_reported() {
+    let until = |end| ClockErrors { postdated: vec![0..=end], ..ClockErrors::default() };
     let idle = [(10, Publish), (110, Publish)];
-    assert_eq!(restore(&idle, 1, 50, 120).await.ends_at, Some(10_000));
-    assert_eq!(restore(&idle, 1, 50, 100).await.ends_at, None);
+    assert_eq!(restore(&idle, 1, 50, until(120_000)).await.1, Some(Gap { from: 10_000, cause: Cause::Clock }));
+    assert_eq!(restore(&idle, 1, 50, until(100_000)).await.1, None);
     let corrected = [(10, Publish), (110, Publish), (40, Publish), (60, Publish)];
-    assert_eq!(restore(&corrected, 1, 50, 120).await.ends_at, None);
+    assert_eq!(restore(&corrected, 1, 50, until(120_000)).await.1, None);
 }
 
 #[tokio::test]

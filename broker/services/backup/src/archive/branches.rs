@@ -1,0 +1,126 @@
+//! A queue's history is a tree: after an unclean election or a rollback, its log continues from an earlier state. The
+//! branch that was current at a time is the one with the highest position up to that time (§7.6).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use warren_bucket::{Bucket, BucketError};
+use warren_replication::types::Epoch;
+
+use super::ArchiveError;
+use super::contents::QueueRequest;
+use super::heads::Head;
+use super::replay::{Ending, Past, replay};
+
+/// The part of a queue's history that a restore to one time may need.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Branches {
+    /// The heads that no later head continues, newest first.
+    abandoned: Vec<Head>,
+    /// The time up to which the leader of each epoch has archived its log, in milliseconds since 1970.
+    points: BTreeMap<u64, u64>,
+}
+
+impl Branches {
+    /// `heads` are sorted newest first.
+    pub(super) fn at(time: u64, heads: &[Head]) -> Self {
+        let points = heads.iter().filter_map(|head| Some((head.epoch.0, head.lacks_after?))).collect();
+        let mut abandoned = Vec::new();
+        for (successor, head) in heads.iter().zip(heads.iter().skip(1)) {
+            if successor.began.is_some_and(|began| began <= time) && head.lacks_after < Some(time) {
+                break;
+            }
+            if !heads.iter().take(1).chain(&abandoned).any(|later| later.continues(head)) {
+                abandoned.push(head.clone());
+            }
+        }
+        Self { abandoned, points }
+    }
+
+    /// The latest point of the epochs before `end`, or of all epochs.
+    fn point(&self, end: Option<Epoch>) -> u64 {
+        self.points.range(..end.map_or(u64::MAX, |end| end.0)).map(|(_, point)| *point).max().unwrap_or(0)
+    }
+}
+
+/// A period up to the requested time whose changes may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Gap {
+    /// Its start in milliseconds since 1970; 0 if that is unknown.
+    pub(super) from: u64,
+    pub(super) cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Cause {
+    #[error("its uploads were stalled, or ended with a deletion or a policy change")]
+    NotUploaded,
+    #[error("an unclean election or a rollback discarded the end of its log")]
+    Discarded,
+    #[error("the cluster's clock was wrong")]
+    Clock,
+}
+
+/// Replays the branch that was current at the requested time. Lost objects are reported in the result.
+pub(super) async fn restore(bucket: &Bucket, request: &QueueRequest) -> Result<(Past, Option<Gap>), ArchiveError> {
+    let Some(newest) = &request.head else {
+        let is_lost = request.complete_at >= request.time;
+        let damage = is_lost.then(|| BucketError::Missing("the list of its objects".to_owned()).to_string());
+        let gap = (!is_lost).then_some(Gap { from: request.complete_at, cause: Cause::NotUploaded });
+        return Ok((Past { damage, ..Past::default() }, gap));
+    };
+    let mut best = replay_or_report(bucket, request, newest).await?;
+    // The epochs that are known not to continue the log of `best`, if they are later than its position.
+    let mut forks = Vec::from_iter(best.ending.fork());
+    let mut damage = best.damage.clone();
+    let mut is_abandoned = false;
+    for head in &request.branches.abandoned {
+        if best.ending == Ending::LaterEntry || best.position().epoch > head.epoch {
+            break;
+        }
+        let past = replay_or_report(bucket, request, head).await?;
+        forks.extend(past.ending.fork());
+        damage = damage.or_else(|| past.damage.clone());
+        if past.position() > best.position() || past.position() == best.position() && past.damage.is_none() {
+            forks.push(head.epoch.next());
+            best = past;
+            is_abandoned = true;
+        } else if past.damage.is_some() {
+            // The unreadable branch may have been the current one.
+            best.damage = best.damage.or(past.damage);
+        }
+    }
+    let fork = forks.into_iter().filter(|epoch| *epoch > best.position().epoch).min();
+    let gap = find_gap(request, &best, fork);
+    if gap.is_some() || !is_abandoned {
+        best.damage = best.damage.or(damage);
+    }
+    Ok((best, gap))
+}
+
+/// `fork` is the first epoch that does not continue the replayed log.
+fn find_gap(request: &QueueRequest, past: &Past, fork: Option<Epoch>) -> Option<Gap> {
+    let after =
+        |point: u64, cause| Some(Gap { from: point.max(past.time), cause }).filter(|gap| gap.from < request.time);
+    let in_log = match past.ending {
+        Ending::LaterEntry | Ending::Failover => None,
+        Ending::UncertainTime => after(0, Cause::Clock),
+        Ending::Hole => after(0, Cause::NotUploaded),
+        Ending::Head if fork.is_none() => {
+            after(request.branches.point(None).max(request.complete_at), Cause::NotUploaded)
+        }
+        Ending::Head | Ending::UncleanElection(_) => after(request.branches.point(fork), Cause::Discarded),
+    };
+    let skipped = request.clock.skipped_from.map(|from| Gap { from, cause: Cause::Clock });
+    let rolled_back = request.rolled_back_from.map(|from| Gap { from, cause: Cause::Discarded });
+    [in_log, skipped, rolled_back].into_iter().flatten().min_by_key(|gap| gap.from)
+}
+
+/// Only an unavailable bucket is an error, because a later attempt may succeed.
+async fn replay_or_report(bucket: &Bucket, request: &QueueRequest, head: &Head) -> Result<Past, ArchiveError> {
+    match replay(bucket, request, head).await {
+        Err(error) if !error.is_temporary() => Ok(Past { damage: Some(error.to_string()), ..Past::default() }),
+        result => result,
+    }
+}

@@ -1,0 +1,158 @@
+//! The jumps of the cluster's clock (§6.12). They divide its history into *eras*, within which timestamps ascend.
+//! Times are in milliseconds since 1970.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use super::CLOCK_MARGIN;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Jump {
+    pub(super) from: u64,
+    pub(super) to: u64,
+    /// Otherwise it is inferred from two controllers' clocks, and a jump ahead may have been downtime.
+    pub(super) is_observed: bool,
+}
+
+impl Jump {
+    pub(super) fn is_backward(&self) -> bool {
+        self.to < self.from
+    }
+
+    fn skips(&self, time: u64) -> bool {
+        (self.from..self.to).contains(&time)
+    }
+}
+
+/// A reading of the clock. Readings sort in the order in which they were taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Reading {
+    pub(super) era: usize,
+    pub(super) time: u64,
+}
+
+/// The timestamps that mislead a restore to one time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClockErrors {
+    /// Higher timestamps that were assigned before the time.
+    pub(super) postdated: Vec<RangeInclusive<u64>>,
+    /// Lower timestamps that were assigned after it.
+    pub(super) backdated: Vec<RangeInclusive<u64>>,
+    /// Set if the clock never showed the time, but jumped over it from this one.
+    pub(super) skipped_from: Option<u64>,
+}
+
+impl ClockErrors {
+    pub(super) fn may_be_postdated(&self, time: u64) -> bool {
+        self.postdated.iter().any(|times| times.contains(&time))
+    }
+
+    pub(super) fn may_be_backdated(&self, time: u64) -> bool {
+        self.backdated.iter().any(|times| times.contains(&time))
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Timeline {
+    /// The number of the era before the first of `jumps`.
+    first_era: usize,
+    jumps: Vec<Jump>,
+}
+
+impl Timeline {
+    pub(super) fn push(&mut self, jump: Jump) {
+        self.jumps.push(jump);
+    }
+
+    /// Whether another node has recorded this jump. Nodes follow a jump within seconds of each other.
+    pub(super) fn contains(&self, jump: Jump) -> bool {
+        let is_near = |one: u64, other: u64| one.abs_diff(other) <= 2 * CLOCK_MARGIN;
+        self.jumps
+            .iter()
+            .any(|it| it.is_backward() == jump.is_backward() && is_near(it.from, jump.from) && is_near(it.to, jump.to))
+    }
+
+    /// Drops the jumps that affect no time from `since` on.
+    pub(super) fn expire(&mut self, since: u64) {
+        let expired = self.jumps.iter().take_while(|jump| jump.from.max(jump.to) < since).count();
+        self.jumps.drain(..expired);
+        self.first_era += expired;
+    }
+
+    /// A time of the current era.
+    pub(super) fn reading(&self, time: u64) -> Reading {
+        Reading { era: self.first_era + self.jumps.len(), time }
+    }
+
+    /// The times of the era before the jump with this index.
+    fn times(&self, nth: usize) -> RangeInclusive<u64> {
+        let start = self.jumps[..nth].last().map_or(0, |jump| jump.to);
+        start..=self.jumps.get(nth).map_or(u64::MAX, |jump| jump.from)
+    }
+
+    /// Finds the last occasion on which the clock showed a time.
+    pub(super) fn locate(&self, time: u64) -> (Reading, ClockErrors) {
+        let shown = (0..=self.jumps.len()).rfind(|nth| self.times(*nth).contains(&time));
+        let nth = shown.or_else(|| self.jumps.iter().rposition(|jump| jump.skips(time))).unwrap_or(0);
+        let earlier = (0..nth).map(|nth| self.times(nth));
+        let later = (nth + 1..=self.jumps.len()).map(|nth| self.times(nth));
+        // Other nodes stamp entries too.
+        let widen = |times: RangeInclusive<u64>| {
+            times.start().saturating_sub(CLOCK_MARGIN)..=times.end().saturating_add(CLOCK_MARGIN)
+        };
+        let errors = ClockErrors {
+            postdated: earlier.filter(|times| *times.end() > time).map(widen).collect(),
+            backdated: later.filter(|times| *times.end() < time).map(widen).collect(),
+            skipped_from: self
+                .jumps
+                .get(nth)
+                .filter(|_| shown.is_none() && !self.is_downtime(nth))
+                .map(|jump| jump.from),
+        };
+        (Reading { era: self.first_era + nth, time }, errors)
+    }
+
+    /// Whether a jump ahead was neither observed, nor the start or the correction of a known error.
+    fn is_downtime(&self, nth: usize) -> bool {
+        let jump = self.jumps[nth];
+        let corrects = self.jumps[..nth].last().is_some_and(|previous| jump.skips(previous.from));
+        let is_corrected = self.jumps.get(nth + 1).is_some_and(|next| jump.skips(next.to));
+        !(jump.is_observed || corrects || is_corrected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timeline(jumps: &[[u64; 2]], is_observed: bool) -> Timeline {
+        Timeline { first_era: 0, jumps: jumps.iter().map(|&[from, to]| Jump { from, to, is_observed }).collect() }
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_affects_only_its_own_timestamps() {
+        let mut timeline = timeline(&[[100_000, 900_000], [920_000, 120_000]], true);
+        assert_eq!(timeline.locate(90_000).1, ClockErrors::default());
+        assert_eq!(timeline.locate(110_000).1.skipped_from, Some(100_000));
+        let (reading, errors) = timeline.locate(130_000);
+        assert_eq!(reading.era, 2);
+        assert!(errors.may_be_postdated(910_000) && !errors.may_be_postdated(140_000));
+        timeline.expire(930_000);
+        assert_eq!(timeline.locate(930_000), (Reading { era: 2, time: 930_000 }, ClockErrors::default()));
+    }
+
+    #[test]
+    fn a_clock_that_was_behind_does_not_hide_the_times_before_the_error() {
+        let (reading, errors) = timeline(&[[900_000, 100_000], [120_000, 920_000]], true).locate(800_000);
+        assert_eq!(reading.era, 0);
+        assert!(errors.may_be_backdated(110_000) && errors.skipped_from.is_none());
+    }
+
+    #[test]
+    fn downtime_is_a_clock_error_only_if_it_is_reverted() {
+        let jumps = [[100_000, 900_000], [920_000, 120_000]];
+        assert_eq!(timeline(&jumps[..1], false).locate(110_000).1, ClockErrors::default());
+        assert_eq!(timeline(&jumps, false).locate(110_000).1.skipped_from, Some(100_000));
+    }
+}

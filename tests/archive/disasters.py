@@ -1,0 +1,263 @@
+"""After the disasters that a backup exists for, a restore is complete, or fails and names the gap."""
+
+import datetime
+import os
+import shutil
+import signal
+import tempfile
+import time
+import unittest
+
+from tests.archive.backlogs import ALL, STREAM, await_restorable, consume, empty_caches, offload, publish
+from tests.archive.s3 import S3
+from tests.archive.test_restore import archive, drain, now, restore
+from tests.replication.stale_evidence import await_service, run_with_clock_error, set_clock_error
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, Node, eventually, freeze
+
+POLICY = """[[policy]]
+name = "{0}"
+pattern = "^{0}"
+archive = true
+mode = "mirror"
+mirror = {{ replicas = ["{1}"] }}
+"""
+DAY = 86_400
+
+
+def seconds(text: str | None) -> float:
+    return datetime.datetime.fromisoformat(text).timestamp() if text else 0
+
+
+def restorable_now(node: Node) -> str:
+    at = now()
+    await_restorable(node)
+    return at
+
+
+def contents(node: Node, queue: str, at: str, status: int = 0) -> list[int]:
+    """The messages that a restore finds."""
+    restore(node, at, "--queue", queue, "--into", "inspected", "--again", status=status)
+    return drain(node, "inspected")
+
+
+class WithDirectory(unittest.TestCase):
+    def setUp(self) -> None:
+        self.bucket = self.enterContext(tempfile.TemporaryDirectory())
+
+    def start(self, *settings: str, interval: int = 1, nodes: int = 1, program: str | None = None) -> Cluster:
+        settings = (f"archive.url=file://{self.bucket}", f"archive.interval={interval}s", "cluster.lease=5s", *settings)
+        return self.enterContext(Cluster(*settings, nodes=nodes, program=program))
+
+    def start_with_lone_replicas(self, *settings: str, program: str | None = None) -> Cluster:
+        """The first node has `healthy`, and the third one has `lone`."""
+        cluster = self.start(*settings, nodes=3, program=program)
+        node = cluster.nodes[0]
+        node.apply(POLICY.format("healthy", "node-1") + POLICY.format("lone", "node-3"))
+        for queue in ("healthy", "lone"):
+            node.declare(queue)
+            publish(node, queue, range(3))
+        await_restorable(node)
+        return cluster
+
+    def replace_lone_disk(self, cluster: Cluster) -> str:
+        """Returns a time between the loss and the unclean election."""
+        node, _, lost = cluster.nodes
+        lost.kill()
+        down = now()
+        shutil.rmtree(lost.directory / "data")
+        cluster.up()
+        eventually("elected", lambda: node.attempt("queues", "elect", "--unclean", "lone") and node.queue("lone")["unclean"], interval=1)
+        publish(node, "lone", [9])
+        return down
+
+
+class Branches(WithDirectory):
+    def test_an_unclean_election_hides_no_earlier_state(self) -> None:
+        cluster = self.start_with_lone_replicas()
+        node = cluster.nodes[0]
+        before = restorable_now(node)
+        down = self.replace_lone_disk(cluster)
+        after = restorable_now(node)
+        self.assertIn("contains 3 messages", restore(node, before, "--queue", "lone", "--check"))
+        self.assertEqual(contents(node, "lone", down, status=1), [0, 1, 2])
+        self.assertEqual(contents(node, "lone", after), [9])
+        self.assertEqual(contents(node, "healthy", down), [0, 1, 2])
+
+    def test_a_rollback_that_the_catalog_does_not_show_hides_no_state(self) -> None:
+        cluster = self.start()
+        [node] = cluster.nodes
+        archive(node)
+        publish(node, "first", [0])
+        await_restorable(node, 2)
+        freeze(node.pid)
+        snapshot = shutil.copytree(node.directory / "data", cluster.data / "snapshot")
+        os.kill(node.pid, signal.SIGCONT)
+        publish(node, "first", [1])
+        undone = restorable_now(node)
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+        shutil.move(snapshot, node.directory / "data")
+        cluster.up()
+        await_restorable(node)
+        idle = restorable_now(node)
+        self.assertIn("contains 2 messages", restore(node, undone, "--check"))
+        self.assertEqual(contents(node, "first", idle), [0])
+        publish(node, "first", [2])
+        after = restorable_now(node)
+        self.assertEqual([contents(node, "first", at) for at in (undone, idle, after)], [[0, 1], [0], [0, 2]])
+
+
+class Stalls(WithDirectory):
+    def test_a_queue_without_a_leader_keeps_its_point_and_stops_no_other(self) -> None:
+        cluster = self.start_with_lone_replicas("archive.restore-window=1s")
+        node = cluster.nodes[0]
+        cluster.nodes[2].kill()
+        self.assertEqual(drain(node, "healthy"), [0, 1, 2])
+        publish(node, "healthy", [3])
+        # By then, the consumed messages would have expired.
+        goal = time.time() + 15
+        eventually("advanced", lambda: seconds(node.get("/api/archive").get("latest_at")) > goal, TIMEOUT + 15, 0.5)
+        view = node.get("/api/archive")
+        self.assertIn("lone", [queue["name"] for queue in view["stalled"]])
+        self.assertEqual(contents(node, "healthy", "latest"), [3])
+        self.assertEqual(contents(node, "lone", "latest", status=1), [0, 1, 2])
+        self.assertIn("contains 6 messages", restore(node, view["restorable_at"], "--check"))
+
+    def test_a_queue_that_cannot_be_compared_is_left_unchanged(self) -> None:
+        s3 = self.enterContext(S3())
+        cluster = self.enterContext(Cluster(*s3.settings(object_size="100KB"), nodes=1))
+        [node] = cluster.nodes
+        offload(node, "orders")
+        node.warren("backup", cluster.data / "backup")
+        empty_caches(cluster)
+        with s3.outage():
+            done = node.attempt("restore", cluster.data / "backup", "--allow-incomplete")
+        self.assertEqual(done.returncode, 1, done)
+        publish(node, "orders", [999])
+        self.assertEqual(consume(node, "orders", len(ALL) + 1), [*ALL, 999])
+
+
+class Clocks(WithDirectory):
+    def start_with_clock(self, interval: int) -> Node:
+        cluster = self.start(interval=interval)
+        [node] = cluster.nodes
+        node.kill()
+        run_with_clock_error(cluster, node, 0)
+        await_service(node)
+        archive(node)
+        return node
+
+    def test_a_clock_beyond_the_window_deletes_nothing(self) -> None:
+        node = self.start_with_clock(interval=1)
+        publish(node, "first", [0])
+        before = restorable_now(node)
+        drain(node, "first")
+        await_restorable(node)
+        set_clock_error(node, 30 * DAY)
+        await_restorable(node, 30 * DAY + 10)
+        set_clock_error(node, 0)
+        eventually("corrected", lambda: seconds(node.get("/api/archive")["restorable_at"]) < time.time())
+        publish(node, "first", [1])
+        after = restorable_now(node)
+        self.assertEqual([contents(node, "first", at) for at in (before, after)], [[0], [1]])
+
+    def test_an_error_between_two_rounds_is_reported(self) -> None:
+        interval = 15
+        node = self.start_with_clock(interval)
+        for error, number in ((interval, 0), (0, None)):
+            set_clock_error(node, error)
+            # The node notices a jump within about two seconds, and no request shows its time.
+            time.sleep(3)
+            if number is not None:
+                publish(node, "first", [number])
+        at = now()
+        eventually("passed", lambda: seconds(node.get("/api/archive")["restorable_at"]) > seconds(at) + interval, 6 * interval, 0.5)
+        done = node.attempt("restore", "--at", at, "--check")
+        self.assertIn("contains 1 message" if done.returncode == 0 else "clock was wrong", done.stdout)
+
+
+class EarlierRelease(WithDirectory):
+    """$BEFORE is the binary of release 0.5.0."""
+
+    def test_its_bucket_is_restored_with_all_branches(self) -> None:
+        old = self.start_with_lone_replicas(program=os.environ["BEFORE"])
+        before = restorable_now(old.nodes[0])
+        publish(old.nodes[0], "lone", [3])
+        await_restorable(old.nodes[0])
+        self.replace_lone_disk(old)
+        await_restorable(old.nodes[0])
+        old.kill_all()
+        [node] = self.start().nodes
+        self.assertEqual([contents(node, "lone", at) for at in (before, "latest")], [[0, 1, 2], [9]])
+        self.assertIn("contains 4 messages", restore(node, "latest", "--check"))
+
+    def test_its_window_survives_an_upgrade_and_it_reads_the_new_documents(self) -> None:
+        cluster = self.start(program=os.environ["BEFORE"])
+        [node] = cluster.nodes
+        archive(node)
+        node.declare("events", STREAM)
+        times = []
+        for number in range(2):
+            for queue in ("first", "events"):
+                publish(node, queue, [number])
+            times.append(restorable_now(node))
+            node.stop()
+            cluster.program = WARREN
+            cluster.up()
+        await_restorable(node)
+        for reader in (node, self.start(program=os.environ["BEFORE"]).nodes[0]):
+            for at, count in zip(times, (2, 4), strict=True):
+                self.assertIn(f"contains {count} messages", restore(reader, at, "--check"))
+
+    def test_its_offloaded_messages_follow_a_new_rule_and_are_purged_without_the_bucket(self) -> None:
+        s3 = self.enterContext(S3())
+        cluster = self.enterContext(Cluster("cluster.lease=5s", *s3.settings(object_size="100KB"), nodes=1, program=os.environ["BEFORE"]))
+        [node] = cluster.nodes
+        offload(node, "limited", "purged")
+        node.stop()
+        cluster.program = WARREN
+        with s3.outage():
+            cluster.up()
+            definition = {"archive": True, "local-bytes": 150_000, "max-length-bytes": 900_000}
+            node.put("/api/policies/%2F/all", {"pattern": ".", "priority": 1, "definition": definition})
+            publish(node, "limited", [len(ALL)])
+            with node.channel() as channel:
+                self.assertEqual(channel.queue_purge("purged").method.message_count, len(ALL))
+        eventually("within the limit", lambda: node.running_queue("limited")["messages"] == 90)
+        self.assertEqual(consume(node, "limited", 90), [*ALL[11:], len(ALL)])
+
+
+class ManyQueues(WithDirectory):
+    def test_the_point_advances_after_a_restart_and_all_queues_are_restored(self) -> None:
+        interval = 15
+        expected = {f"q{nth}": [b"%d-%d" % (nth, it) for it in range(1 + nth % 3)] for nth in range(int(os.environ.get("QUEUES", "2000")))}
+        cluster = self.start(interval=interval, nodes=3)
+        node = cluster.nodes[0]
+
+        def await_point(goal: float, timeout: float) -> None:
+            eventually("restorable", lambda: seconds(node.get("/api/archive")["restorable_at"]) > goal, timeout, 0.5)
+
+        node.put("/api/policies/%2F/all", {"pattern": "^q", "definition": {"archive": True}})
+        with node.channel() as channel:
+            channel.tx_select()
+            for queue, bodies in expected.items():
+                channel.queue_declare(queue, durable=True)
+                for content in bodies:
+                    channel.basic_publish("", queue, content)
+            channel.tx_commit()
+        await_point(time.time(), 10 * TIMEOUT)
+        cluster.kill_all()
+        killed = time.time()
+        cluster.up()
+        serving = time.monotonic()
+        await_point(killed, 10 * TIMEOUT)
+        delay = time.monotonic() - serving
+        print(f"{len(expected)} queues: the point advanced {delay:.1f} s after the restart, with an interval of {interval} s")
+        cluster.kill_all()
+
+        [target] = self.start(interval=interval).nodes
+        self.assertTrue(target.report("restore", "--at", "latest")["complete"])
+        with target.channel() as channel:
+            for queue, bodies in expected.items():
+                self.assertEqual([channel.basic_get(queue, auto_ack=True)[2] for _ in range(len(bodies) + 1)], [*bodies, None])
+        self.assertLess(delay, 2 * interval)
