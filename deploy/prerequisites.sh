@@ -131,6 +131,7 @@ delivery)
     need mariadb-install-db mariadb-server
     # Debian keeps a server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || need postgres postgresql
+    [[ -x /usr/sbin/pgbouncer ]] || need pgbouncer pgbouncer
     ;;
 examples)
     need node nodejs

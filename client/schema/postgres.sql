@@ -21,12 +21,19 @@ create index if not exists warren_outbox_groups on warren_outbox (outbox, messag
     where message_group is not null;
 
 -- A group is sent in the order of its numbers, so its rows get new ones when they commit. A scan
--- would make serializable transactions conflict. The function runs as its owner, so that
--- applications need only the INSERT privilege, and no other role may use it for a table of its own.
+-- would make serializable transactions conflict, so only a row that an update has moved is looked
+-- up by its number. The function runs as its owner, so that applications need only the INSERT
+-- privilege, and no other role may use it for a table of its own.
 create or replace function warren_outbox_renumber() returns trigger language plpgsql security definer
     set search_path = pg_catalog, pg_temp set enable_seqscan = off
-    as 'begin
+    as 'declare
+        renumbered bigint;
+    begin
         execute format(''update %s set number = default where ctid = $1'', tg_relid::regclass) using new.ctid;
+        get diagnostics renumbered = row_count;
+        if renumbered = 0 then
+            execute format(''update %s set number = default where number = $1'', tg_relid::regclass) using new.number;
+        end if;
         return null;
     end';
 revoke all on function warren_outbox_renumber() from public;

@@ -16,10 +16,12 @@ use crate::consumer::Consumer;
 use crate::message::{Kind, Message};
 use crate::nodes::Nodes;
 use crate::observe::{self, Measurement};
-use crate::publisher::{Counters, MAX_QUEUED, PendingSend, PublishingConnection, SendError};
+use crate::publisher::{Counters, MAX_QUEUED, Origin, PendingSend, PublishingConnection, SendError, check_header_size};
 use crate::topology::Topology;
 
 const CLOSED: &str = "the application has closed it";
+/// The frame size that the test double assumes, which is the largest that this client negotiates.
+const FRAME_MAX: u32 = 128 << 10;
 
 /// An error from connecting to the broker, declaring a topology or acquiring a lease.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +81,7 @@ impl Options {
         self
     }
 
-    /// Sets the maximum number of unconfirmed messages per connection. Default: 1,000.
+    /// Sets the maximum number of unconfirmed messages per connection. Default: 1,000. An outbox has limits of its own.
     #[must_use]
     pub fn window(mut self, messages: usize) -> Self {
         self.window = messages.max(1);
@@ -213,9 +215,9 @@ impl Broker {
     /// # Errors
     /// See [`SendError`].
     pub async fn send(&self, message: Message) -> Result<(), SendError> {
-        let send_timeout = self.inner.send_timeout;
+        let deadline = Deadline::after(self.inner.send_timeout);
         let watch = Measurement::sending(&message);
-        let sent = async { self.begin(&message, send_timeout, Instant::now() + send_timeout).await?.end().await };
+        let sent = async { self.begin(&message, deadline, Origin::Application).await?.end().await };
         let result = sent.instrument(observe::sending(&message)).await;
         watch.sent(&result);
         result
@@ -224,29 +226,34 @@ impl Broker {
     /// Sends messages in order, without waiting for each confirm, so that they share one round trip. Returns one result
     /// per message, in the same order.
     pub async fn send_all(&self, messages: impl IntoIterator<Item = Message>) -> Vec<Result<(), SendError>> {
-        self.begin_all(messages, self.inner.send_timeout).await.end().await
-    }
-
-    /// Queues messages on their connections, in order.
-    pub(crate) async fn begin_all(&self, messages: impl IntoIterator<Item = Message>, send_timeout: Duration) -> Batch {
-        let until = Instant::now() + send_timeout;
+        let deadline = Deadline::after(self.inner.send_timeout);
         let mut in_flight = Vec::new();
         for message in messages {
-            let watch = Measurement::sending(&message);
-            let begun = self.begin(&message, send_timeout, until).instrument(observe::sending(&message)).await;
-            in_flight.push((watch, begun));
+            in_flight.push(self.begin_measured(&message, deadline, Origin::Application).await);
         }
-        Batch(in_flight)
+        let mut results = Vec::with_capacity(in_flight.len());
+        for sending in in_flight {
+            results.push(sending.end().await);
+        }
+        results
+    }
+
+    /// Like [`begin`](Self::begin), with a span and metrics.
+    pub(crate) async fn begin_measured(&self, message: &Message, deadline: Deadline, origin: Origin) -> MeasuredSend {
+        let watch = Measurement::sending(message);
+        let begun = self.begin(message, deadline, origin).instrument(observe::sending(message)).await;
+        MeasuredSend { watch, begun }
     }
 
     pub(crate) fn send_timeout(&self) -> Duration {
         self.inner.send_timeout
     }
 
-    /// Queues a message on its connection, which reports the result by `until`.
-    async fn begin(&self, message: &Message, send_timeout: Duration, until: Instant) -> Result<InFlight, SendError> {
+    /// Queues a message on its connection, which reports the result by the deadline.
+    async fn begin(&self, message: &Message, deadline: Deadline, origin: Origin) -> Result<InFlight, SendError> {
+        let Deadline { send_timeout, until } = deadline;
         if let Some(recorded) = &self.inner.recorded {
-            message.encode()?;
+            check_header_size(&message.encode()?, FRAME_MAX)?;
             recorded.lock().push(message.clone());
             return Ok(InFlight(None));
         }
@@ -266,7 +273,7 @@ impl Broker {
                 (Some(answer), Some(answered))
             }
         };
-        let sending = PendingSend { number: None, message: message.encode()?, send_timeout, until, answer };
+        let sending = PendingSend { number: None, message: message.encode()?, send_timeout, until, answer, origin };
         let closed = || SendError::Connection(CLOSED.to_owned());
         match publishers[place].try_send(sending) {
             Ok(()) => {}
@@ -327,22 +334,33 @@ impl Broker {
     }
 }
 
-/// Messages that are queued on their connections.
-pub(crate) struct Batch(Vec<(Measurement, Result<InFlight, SendError>)>);
+/// When a send times out.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    send_timeout: Duration,
+    until: Instant,
+}
 
-impl Batch {
-    /// Waits for the result of each message.
-    pub(crate) async fn end(self) -> Vec<Result<(), SendError>> {
-        let mut results = Vec::with_capacity(self.0.len());
-        for (watch, begun) in self.0 {
-            let result = match begun {
-                Ok(in_flight) => in_flight.end().await,
-                Err(error) => Err(error),
-            };
-            watch.sent(&result);
-            results.push(result);
-        }
-        results
+impl Deadline {
+    pub(crate) fn after(send_timeout: Duration) -> Self {
+        Self { send_timeout, until: Instant::now() + send_timeout }
+    }
+}
+
+/// A send whose result is reported to the metrics.
+pub(crate) struct MeasuredSend {
+    watch: Measurement,
+    begun: Result<InFlight, SendError>,
+}
+
+impl MeasuredSend {
+    pub(crate) async fn end(self) -> Result<(), SendError> {
+        let result = match self.begun {
+            Ok(in_flight) => in_flight.end().await,
+            Err(error) => Err(error),
+        };
+        self.watch.sent(&result);
+        result
     }
 }
 

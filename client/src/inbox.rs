@@ -70,6 +70,11 @@ pub trait Store: Send + Sync + 'static {
 
     /// Deletes the ids that were recorded before this time, in milliseconds since 1970. Returns their number.
     fn forget(&self, consumer: &str, before: i64) -> impl Future<Output = Result<u64, DatabaseError>> + Send;
+
+    /// Returns the names of the consumers that have recorded ids.
+    fn consumers(&self) -> impl Future<Output = Result<Vec<String>, DatabaseError>> + Send {
+        async { Err("the store cannot list its consumers".into()) }
+    }
 }
 
 /// The inbox of one consumer. Clones share the same inbox.
@@ -120,9 +125,25 @@ impl<S: Store> Inbox<S> {
     /// # Errors
     /// The database returned an error.
     pub async fn forget_older_than(&self, age: Duration) -> Result<u64, DatabaseError> {
-        let before = now().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-        self.store.forget(&self.consumer, before).await
+        self.store.forget(&self.consumer, ago(age)).await
     }
+}
+
+/// Like [`Inbox::forget_older_than`], for all consumers of a database.
+///
+/// # Errors
+/// The database returned an error.
+pub async fn forget_all_older_than(store: &impl Store, age: Duration) -> Result<u64, DatabaseError> {
+    let consumers = store.consumers().await?;
+    let mut forgotten = 0;
+    for consumer in consumers {
+        forgotten += store.forget(&consumer, ago(age)).await?;
+    }
+    Ok(forgotten)
+}
+
+fn ago(age: Duration) -> i64 {
+    now().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// The current time, in milliseconds since 1970.

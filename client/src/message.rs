@@ -90,6 +90,8 @@ pub(crate) struct Fields {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) content_encoding: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) priority: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) correlation_id: Option<String>,
@@ -142,6 +144,13 @@ impl Message {
     #[must_use]
     pub fn content_type(mut self, media_type: impl Into<String>) -> Self {
         self.fields.content_type = Some(media_type.into());
+        self
+    }
+
+    /// Names the encoding that the application has applied to the body, such as `gzip`.
+    #[must_use]
+    pub fn content_encoding(mut self, encoding: impl Into<String>) -> Self {
+        self.fields.content_encoding = Some(encoding.into());
         self
     }
 
@@ -303,6 +312,7 @@ impl Message {
             // Consumers would take all messages with an empty id for duplicates.
             message_id: Some(short("the message's id", &fields.message_id)?.into_bytes()).filter(|id| !id.is_empty()),
             content_type: raw(text("the content type", &fields.content_type)?),
+            content_encoding: raw(text("the content encoding", &fields.content_encoding)?),
             correlation_id: raw(text("the correlation id", &fields.correlation_id)?),
             reply_to: raw(text("the queue for replies", &fields.reply_to)?),
             kind: raw(text("the event's name", &fields.kind)?),
@@ -408,6 +418,7 @@ impl Delivery {
         let fields = Fields {
             message_id: text(parsed.message_id).unwrap_or_default(),
             content_type: text(parsed.content_type),
+            content_encoding: text(parsed.content_encoding),
             priority: parsed.priority,
             correlation_id: text(parsed.correlation_id),
             reply_to: text(parsed.reply_to),
@@ -443,6 +454,12 @@ impl Delivery {
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
         self.fields.content_type.as_deref()
+    }
+
+    /// The encoding of the body, such as `gzip`.
+    #[must_use]
+    pub fn content_encoding(&self) -> Option<&str> {
+        self.fields.content_encoding.as_deref()
     }
 
     /// The correlation id.
@@ -495,6 +512,7 @@ mod tests {
             .header("nested", serde_json::json!({"a": [1, true, null, "b"], "n": 2.5}))
             .trace_parent("00-1-2-01")
             .priority(3)
+            .content_encoding("identity")
             .group("customer-7")
             .expires_after(Duration::from_secs(2))
             .event("made");

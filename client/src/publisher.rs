@@ -2,7 +2,7 @@
 //! all unconfirmed messages are resent in order with their original sequence numbers, so a queue that already has a
 //! message does not store it twice.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
-use warren_amqp::{Method, Properties, Sequence, basic, confirm};
+use warren_amqp::{Method, Properties, Sequence, Value, basic, confirm};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Event};
 
 use crate::message::Encoded;
@@ -26,6 +26,8 @@ const SCRATCH: usize = 4096;
 const TICK: Duration = Duration::from_millis(500);
 /// The maximum number of messages that are queued for a connection. Further senders wait.
 pub(crate) const MAX_QUEUED: usize = 1024;
+/// The number of unconfirmed outbox messages that do not count towards the window.
+const OUTBOX_ALLOWANCE: usize = 16_384;
 /// How long rapid messages wait for a connection during shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
@@ -84,10 +86,19 @@ impl SendError {
     }
 }
 
+/// The sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Application,
+    /// An outbox limits its messages itself. Those for an unavailable queue must not fill the connection's window.
+    Outbox,
+}
+
 /// A message, and the channel for its result.
 #[derive(Debug)]
 pub(crate) struct PendingSend {
     pub(crate) message: Encoded,
+    pub(crate) origin: Origin,
     /// Its sequence number in the session, once it has been sent.
     pub(crate) number: Option<u64>,
     /// Its timeout, and the resulting deadline. A periodic scan of all messages is much cheaper than a timer for each.
@@ -108,6 +119,10 @@ impl PendingSend {
     /// Fails the send if its deadline has passed, and returns whether it did.
     fn expire(&mut self, now: Instant) -> bool {
         let late = self.answer.take_if(|_| self.until <= now);
+        if late.is_some() {
+            // The message is never resent, and may stay unanswered for long.
+            self.message.body = Bytes::new();
+        }
         late.map(|answer| answer.send(Err(SendError::Unconfirmed(self.send_timeout)))).is_some()
     }
 
@@ -137,6 +152,7 @@ pub(crate) struct PublishingConnection {
     sent: VecDeque<Option<PendingSend>>,
     first_tag: u64,
     unanswered: usize,
+    unanswered_of_outboxes: usize,
     /// The number of messages to send one at a time, to find the one that made the broker close the channel.
     suspects: usize,
     /// Whether the broker has answered any message on this connection.
@@ -189,6 +205,7 @@ impl PublishingConnection {
             sent: VecDeque::new(),
             first_tag: 1,
             unanswered: 0,
+            unanswered_of_outboxes: 0,
             suspects: 0,
             has_answers: false,
             last_expiry_scan: Instant::now(),
@@ -297,7 +314,9 @@ impl PublishingConnection {
             }
         }
         unanswered.into_iter().rev().for_each(|sending| self.waiting.push_front(sending));
-        (self.first_tag, self.unanswered) = (1, 0);
+        self.first_tag = 1;
+        self.unanswered = 0;
+        self.unanswered_of_outboxes = 0;
         has_culprit
     }
 
@@ -343,7 +362,7 @@ impl PublishingConnection {
             if self.is_input_closed && self.waiting.is_empty() && self.unanswered == 0 && client.out.is_empty() {
                 return Ok(());
             }
-            let wants_more = !self.is_input_closed && self.waiting.is_empty() && self.unanswered < self.window;
+            let wants_more = !self.is_input_closed && self.waiting.is_empty() && self.has_room();
             let is_open = !self.inbox.is_closed();
             let (inbox, mut next, mut stop) = (&mut self.inbox, None, false);
             let wake = async {
@@ -369,23 +388,24 @@ impl PublishingConnection {
         }
     }
 
+    fn has_room(&self) -> bool {
+        self.unanswered - self.unanswered_of_outboxes.min(OUTBOX_ALLOWANCE) < self.window
+    }
+
     /// Writes as many messages as the window allows. `resumes` is true if the broker supports sessions.
     fn fill(&mut self, client: &mut Client, resumes: bool) {
         let frame_max = client.frame_max();
         let before = self.sent.len();
-        while self.unanswered < if self.suspects > 0 { 1 } else { self.window } && client.out.len() < MAX_OUTPUT_BYTES {
+        while self.has_room() && (self.suspects == 0 || self.unanswered == 0) && client.out.len() < MAX_OUTPUT_BYTES {
             let next = self.waiting.pop_front().or_else(|| self.inbox.try_recv().ok());
             let Some(mut sending) = next else { break };
             if sending.is_abandoned() {
                 self.suspects = self.suspects.saturating_sub(1);
                 continue;
             }
-            let size = sending.message.properties.len() + HEADER_OVERHEAD;
-            // The broker would close the connection, which looks like an outage.
-            if size > frame_max as usize {
+            if let Err(error) = check_header_size(&sending.message, frame_max) {
                 self.suspects = self.suspects.saturating_sub(1);
-                let reason = format!("its headers need {size} bytes, and a frame has at most {frame_max}");
-                sending.end(Err(SendError::NotAllowed(reason)));
+                sending.end(Err(error));
                 continue;
             }
             let Encoded { exchange, routing_key, properties, body } = &sending.message;
@@ -404,6 +424,7 @@ impl PublishingConnection {
                 sending.message = Encoded::default();
             }
             self.unanswered += 1;
+            self.unanswered_of_outboxes += usize::from(sending.origin == Origin::Outbox);
             self.sent.push_back(Some(sending));
         }
         self.stats.sent.fetch_add((self.sent.len() - before) as u64, Relaxed);
@@ -414,24 +435,31 @@ impl PublishingConnection {
             match event {
                 Event::Method(Method::BasicAck(ack)) => self.answer(ack.delivery_tag, ack.multiple, true),
                 Event::Method(Method::BasicNack(nack)) => self.answer(nack.delivery_tag, nack.multiple, false),
-                Event::Return(returned, content) => self.returned(&returned, &id_of(&content.properties)),
+                Event::Return(returned, content) => self.returned(&returned, &content.properties),
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// Fails a message that the broker has returned as unroutable. Its confirm follows. The destination is compared
-    /// too, because messages with the same id may be in flight to several.
-    fn returned(&mut self, to: &basic::Return, id: &Bytes) {
-        let is_returned = |sending: &PendingSend| {
-            let message = &sending.message;
-            sending.answer.is_some()
-                && (&message.exchange, &message.routing_key) == (&to.exchange, &to.routing_key)
-                && id == &id_of(&message.properties)
+    /// Fails a message that the broker has returned as unroutable. Its confirm follows. A return has no delivery tag, so
+    /// every message that it could refer to fails: a wrong guess would report a dropped message as sent.
+    fn returned(&mut self, to: &basic::Return, properties: &Bytes) {
+        let id = id_of(properties);
+        let is_candidate = |message: &Encoded| {
+            message.exchange == to.exchange && message.routing_key == to.routing_key && id_of(&message.properties) == id
         };
-        let found = self.sent.iter_mut().flatten().find(|sending| is_returned(sending));
-        if let Some(answer) = found.and_then(|sending| sending.answer.take()) {
+        let mut candidates: Vec<_> =
+            self.sent.iter_mut().flatten().filter(|sending| is_candidate(&sending.message)).collect();
+        if candidates.len() > 1 {
+            let headers = returned_headers(properties);
+            let is_equal = |sending: &PendingSend| returned_headers(&sending.message.properties) == headers;
+            // None is equal if the broker has added a header.
+            if candidates.iter().any(|sending| is_equal(sending)) {
+                candidates.retain(|sending| sending.answer.is_some() && is_equal(sending));
+            }
+        }
+        for answer in candidates.into_iter().filter_map(|sending| sending.answer.take()) {
             self.stats.unroutable.fetch_add(1, Relaxed);
             let _ = answer.send(Err(SendError::Unroutable));
         }
@@ -445,6 +473,7 @@ impl PublishingConnection {
         for place in first..(last + 1).min(self.sent.len()) {
             let Some(sending) = self.sent[place].take() else { continue };
             self.unanswered -= 1;
+            self.unanswered_of_outboxes -= usize::from(sending.origin == Origin::Outbox);
             self.suspects = self.suspects.saturating_sub(1);
             answered += u64::from(sending.answer.is_some());
             sending.end(if is_confirmed { Ok(()) } else { Err(SendError::Refused) });
@@ -455,6 +484,27 @@ impl PublishingConnection {
             self.first_tag += 1;
         }
     }
+}
+
+/// Rejects headers for which the broker would close the connection, which looks like an outage.
+pub(crate) fn check_header_size(message: &Encoded, frame_max: u32) -> Result<(), SendError> {
+    let size = message.properties.len() + HEADER_OVERHEAD;
+    if size > frame_max as usize {
+        return Err(SendError::NotAllowed(format!(
+            "its headers need {size} bytes, and a frame has at most {frame_max}"
+        )));
+    }
+    Ok(())
+}
+
+/// The headers, without those that a broker may remove before it returns a message.
+fn returned_headers(properties: &Bytes) -> BTreeMap<Vec<u8>, Value> {
+    let headers = Properties::parse(properties).ok().and_then(|properties| properties.headers()).unwrap_or_default();
+    let mut headers: BTreeMap<_, _> = headers.iter().map(|(name, value)| (name.to_vec(), value)).collect();
+    for removed in ["BCC", Sequence::HEADER] {
+        headers.remove(removed.as_bytes());
+    }
+    headers
 }
 
 fn id_of(properties: &Bytes) -> Bytes {

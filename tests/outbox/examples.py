@@ -1,7 +1,6 @@
 """The examples of client/relay/examples, on PostgreSQL tables that the relay has upgraded from release 0.4.0."""
 
 import contextlib
-import glob
 import os
 import pathlib
 import shutil
@@ -11,8 +10,9 @@ import tempfile
 import unittest
 
 import pika
+from tests.outbox.databases import Postgres
 from tests.outbox.relay import Relay
-from tests.support.cluster import Cluster, eventually, free_port
+from tests.support.cluster import Cluster, eventually
 
 CLIENT = pathlib.Path(__file__).parents[2] / "client"
 # How each example is built and run in its directory.
@@ -32,27 +32,12 @@ def running(command: list, **options):
             process.terminate()
 
 
-@contextlib.contextmanager
-def postgres():
-    """Yields the URL of a new server."""
-    programs, port = max(glob.glob("/usr/lib/postgresql/*/bin")), free_port()
-    with tempfile.TemporaryDirectory() as directory:
-        options = {"cwd": directory} | ({"user": "postgres"} if os.geteuid() == 0 else {})
-        if "user" in options:
-            shutil.chown(directory, "postgres")
-        subprocess.run([f"{programs}/initdb", "-N", "-A", "trust", "-U", "shop", "-E", "UTF8", "data"], check=True, capture_output=True, **options)
-        with running([f"{programs}/postgres", "-D", "data", "-p", str(port), "-k", "", "-h", "127.0.0.1", "-F"], **options):
-            yield f"postgres://shop@127.0.0.1:{port}/postgres?sslmode=disable"
-
-
 class Examples(unittest.TestCase):
     def test_each_order_is_packed_once_and_in_order(self):
-        node, url = self.enterContext(Cluster(nodes=1)).nodes[0], self.enterContext(postgres())
-
-        def sql(text: str) -> list[str]:
-            return subprocess.run(["psql", "-XqAt", url, "-c", text], capture_output=True, text=True, check=False).stdout.split()
-
-        eventually("PostgreSQL", lambda: sql("select 1"))
+        node = self.enterContext(Cluster(nodes=1)).nodes[0]
+        database = self.enterContext(Postgres())
+        url = database.url()
+        sql = database.sql
         sql((CLIENT / "tests/release-0.4.0/postgres.sql").read_text())
         sql("create table orders (id text primary key); create table packed (n serial, id text)")
         node.declare("orders", {"x-message-groups": True})

@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import unittest
 
+from tests.outbox.proxy import Proxy
 from tests.outbox.relay import PROGRAM, Relay
 from tests.support.cluster import Cluster, eventually
 
@@ -47,6 +48,35 @@ class StandaloneRelay(unittest.TestCase):
             while (got := channel.basic_get("orders", auto_ack=True))[0]:
                 received[got[1].message_id] = (got[1].headers.get("x-group-id"), got[1].delivery_mode, got[2])
         self.assertEqual(list(received.items()), [(None, (None, 2, b"a body")), ("behind", ("ada", 2, b"a body"))])
+
+    def test_only_the_row_that_was_confirmed_and_routed_is_deleted(self):
+        node = self.enterContext(Cluster(nodes=1)).nodes[0]
+        node.declare("north")
+        channel = self.enterContext(node.channel())
+        channel.queue_bind("north", "amq.headers", arguments={"region": "north"})
+        file = self.enterContext(tempfile.TemporaryDirectory()) + "/shop.db"
+        database = self.enterContext(contextlib.closing(sqlite3.connect(file, timeout=60)))
+        database.execute("create table orders (id text)")
+        broker = self.enterContext(Proxy(node.listener("amqp")))
+        relay = self.enterContext(Relay(f"sqlite:{file}", f"amqp://guest:guest@127.0.0.1:{broker.port}"))
+        eventually("healthy", lambda: relay.health().get("code") == 200)
+
+        with database:
+            for region in "north", "south":
+                properties = json.dumps({"headers": {"region": region}, "content_encoding": "identity"})
+                database.execute(INSERT.replace("''", "'amq.headers'"), ["", None, properties, region])
+        eventually("only the unroutable row", lambda: database.execute("select body from warren_outbox").fetchall() == [("south",)])
+        self.assertEqual(channel.basic_get("north", auto_ack=True)[1].content_encoding, "identity")
+
+        broker.responds.clear()
+        with database:
+            database.execute(INSERT, ["north", None, "{}", "old"])
+        eventually("the old row", lambda: channel.basic_get("north", auto_ack=True)[2] == b"old")
+        with database:
+            database.execute("update warren_outbox set body = 'new' where body = 'old'")
+        broker.responds.set()
+        eventually("the row that has replaced it", lambda: channel.basic_get("north", auto_ack=True)[2] == b"new")
+        self.assertEqual(database.execute("pragma journal_mode").fetchall(), [("delete",)])
 
     def test_an_unknown_database_is_refused(self):
         options = ["--database", "oracle://db", "--broker", "amqp://127.0.0.1:1", "--outbox", "shop"]

@@ -8,20 +8,21 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{MySqlPool, PgPool};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use warren_client::outbox::{DatabaseError as Error, Health, Outbox, Retries, Store};
-use warren_client::{Broker, ConnectError, MySql, Postgres, Sqlite};
+use warren_client::outbox::{DatabaseError as Error, Health, Outbox, Retries, Store, UnsafeSetup};
+use warren_client::{Broker, ConnectError, MySql, Postgres, Sqlite, inbox};
 
 use crate::monitor::Report;
 
 /// The interval between attempts to start, and between reports.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long the database may take to answer before the relay reports that.
-const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest interval between cleanups of the inbox.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the relay waits for confirms when it stops. Unconfirmed messages stay in the table.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,6 +46,7 @@ struct Options {
     broker: String,
     /// The value of the column outbox in the rows to send
     #[arg(long, env = "WARREN_RELAY_OUTBOX", value_name = "NAME")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     outbox: String,
     /// The address for GET /health and GET /metrics
     #[arg(long, env = "WARREN_RELAY_LISTEN", value_name = "ADDRESS", default_value = "127.0.0.1:15693")]
@@ -56,6 +58,10 @@ struct Options {
     /// The health check fails if a message has waited for longer than this
     #[arg(long, env = "WARREN_RELAY_MAX_AGE", value_name = "SECONDS", default_value_t = Health::MAX_AGE.as_secs())]
     max_age: u64,
+    /// Delete the IDs of all consumers from warren_inbox when they are older than this. By default, they are kept
+    #[arg(long, env = "WARREN_RELAY_INBOX_RETENTION", value_name = "SECONDS")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    inbox_retention: Option<u64>,
 }
 
 #[tokio::main]
@@ -66,7 +72,8 @@ async fn main() -> ExitCode {
         return if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let options = Options::parse();
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info,sqlx=warn".into());
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
+        .unwrap_or_else(|_| "info,sqlx=warn,sqlx::query=error".into());
     let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(is_terminal).with_env_filter(filter).init();
     match run(&options).await {
@@ -83,7 +90,9 @@ async fn run(options: &Options) -> Result<(), Error> {
     let invalid = |error| format!("--database: {error}");
     match url.split_once(':') {
         Some(("postgres" | "postgresql", _)) => {
-            relay(options, Postgres::new(PgPool::connect_lazy(url).map_err(invalid)?)).await
+            // PgBouncer rejects this startup parameter.
+            let server = url.parse::<PgConnectOptions>().map_err(invalid)?.extra_float_digits(None);
+            relay(options, Postgres::new(PgPool::connect_lazy_with(server))).await
         }
         Some(("mysql" | "mariadb", _)) => {
             relay(options, MySql::new(MySqlPool::connect_lazy(url).map_err(invalid)?)).await
@@ -96,7 +105,7 @@ async fn run(options: &Options) -> Result<(), Error> {
 }
 
 /// Runs until a signal stops the process.
-async fn relay<S: Store + Clone>(options: &Options, store: S) -> Result<(), Error> {
+async fn relay<S: Store + inbox::Store + Clone>(options: &Options, store: S) -> Result<(), Error> {
     let listener =
         TcpListener::bind(options.listen).await.map_err(|error| format!("--listen {}: {error}", options.listen))?;
     tracing::info!("health and metrics are at http://{}", listener.local_addr()?);
@@ -105,15 +114,18 @@ async fn relay<S: Store + Clone>(options: &Options, store: S) -> Result<(), Erro
     let stop = stop_signal()?;
     tokio::pin!(stop);
     let (broker, outbox) = tokio::select! {
-        opened = open(options, store, &report) => opened?,
+        opened = open(options, store.clone(), &report) => opened?,
         () = &mut stop => return Ok(()),
     };
     tracing::info!(outbox = options.outbox, "the relay is running");
+    if let Some(seconds) = options.inbox_retention {
+        tokio::spawn(clean_inbox(store, Duration::from_secs(seconds)));
+    }
     let observe = async {
         loop {
-            let (problem, health) = match in_time(outbox.health()).await {
+            let (problem, health) = match outbox.health().await {
                 Ok(health) => (health.problem(Duration::from_secs(options.max_age)), Some(health)),
-                Err(problem) => (Some(problem), None),
+                Err(error) => (Some(format!("cannot use the database: {error}")), None),
             };
             report.send_replace(Report { problem, health, stats: broker.stats() });
             sleep(INTERVAL).await;
@@ -140,6 +152,7 @@ async fn open<S: Store + Clone>(
         let problem = match Broker::to(&options.broker).name(format!("relay {}", options.outbox)).connect().await {
             Ok(broker) => match Outbox::open_with(broker.clone(), store.clone(), &options.outbox, retries).await {
                 Ok(outbox) => return Ok((broker, outbox)),
+                Err(error) if error.is::<UnsafeSetup>() => return Err(error),
                 Err(error) => format!("cannot use the database: {error}"),
             },
             Err(ConnectError::Connection(error)) => format!("cannot connect to the broker: {error}"),
@@ -152,9 +165,14 @@ async fn open<S: Store + Clone>(
     }
 }
 
-async fn in_time<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-    let answer = timeout(DATABASE_TIMEOUT, query).await.unwrap_or_else(|_| Err("it does not answer".into()));
-    answer.map_err(|error| format!("cannot use the database: {error}"))
+/// Runs until the process exits.
+async fn clean_inbox(store: impl inbox::Store, retention: Duration) {
+    loop {
+        if let Err(error) = inbox::forget_all_older_than(&store, retention).await {
+            tracing::warn!("cannot clean up the inbox: {error}");
+        }
+        sleep(retention.min(CLEANUP_INTERVAL)).await;
+    }
 }
 
 fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {

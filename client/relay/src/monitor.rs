@@ -30,6 +30,7 @@ impl Report {
             for status in Status::ALL {
                 body[status.name()] = count(health, status).into();
             }
+            body["counts-capped"] = health.is_capped.into();
             body["oldest-age"] = health.oldest_age.as_secs().into();
             body["blocked-groups"] = health.blocked_groups.into();
             body["relaying"] = health.is_relay.into();
@@ -53,7 +54,7 @@ impl Report {
         add("confirmed_total", "Messages that the broker has confirmed.", &one(self.stats.confirmed as f64));
         if let Some(health) = &self.health {
             let of = |status: Status| (format!(",status=\"{}\"", status.name()), count(health, status) as f64);
-            add("messages", "Unsent messages.", &Status::ALL.map(of));
+            add("messages", "Unsent messages. Counting stops at 10,000.", &Status::ALL.map(of));
             add("oldest_age_seconds", "The age of the oldest unsent message.", &one(health.oldest_age.as_secs_f64()));
             add("blocked_groups", "Groups that wait behind a failed message.", &one(health.blocked_groups as f64));
             add("relaying", "Whether this process is the one that sends.", &one(health.is_relay.into()));

@@ -2,13 +2,15 @@
 //!
 //! The lease is a value in the outbox's database, which its holder changes every second. Another process takes it over
 //! when it has seen the same value for some time, so the clocks need not agree.
+//!
+//! The lease follows progress: every step of sending has a deadline, and a relay whose step fails releases the lease.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{DatabaseError, Shared, Store};
+use super::{DatabaseError, Shared, Store, in_time};
 use crate::Lease;
 use crate::stop::{Stopped, pause, until_stopped};
 
@@ -35,9 +37,15 @@ pub(super) async fn run<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
     }
     let mut candidate = Candidate::new(shared);
     loop {
-        // Another process may be able to reach the broker.
+        // Another process may be able to reach the broker and the database.
         let yields = shared.is_cut_off.swap(false, Relaxed) && shared.is_relay.load(Relaxed);
-        let is_relay = if yields { candidate.release().await.map(|()| false) } else { candidate.claim().await };
+        let is_relay = if yields {
+            shared.is_relay.store(false, Relaxed);
+            in_time(candidate.release()).await.map(|()| false)
+        } else {
+            in_time(candidate.claim()).await
+        };
+        shared.observations.lock().note_election(is_relay.as_ref().err());
         shared.is_relay.store(shared.note("cannot elect a relay", is_relay) == Some(true), Relaxed);
         if !pause(if yields { 2 * TICK } else { TICK }, &mut stopped).await {
             break;
@@ -102,7 +110,7 @@ async fn hold_broker_lease<S: Store>(shared: &Shared<S>) {
 
 /// Completes when the tables support groups. A relay that ignored them would reorder the groups of other processes.
 async fn until_upgraded<S: Store>(shared: &Shared<S>) {
-    while shared.note("cannot examine the tables", shared.store.has_groups().await) != Some(true) {
+    while shared.note("cannot examine the tables", in_time(shared.store.has_groups()).await) != Some(true) {
         tokio::time::sleep(TICK).await;
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{GRACE, MAX_BATCH, MAX_IN_FLIGHT, MIN_SIZE, Row, Shared, Store, one_batch};
+use super::{GRACE, MAX_BATCH, Shared, Store, Wanted, one_batch};
 use crate::stop::{Stopped, until_stopped};
 
 /// The delays between polls for a commit.
@@ -20,7 +20,7 @@ const POLL: ExponentialBuilder = ExponentialBuilder::new()
 /// The minimum time between polls, so that a busy database gets fewer, larger queries. An isolated message is not
 /// delayed.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The minimum time after a poll that found at least this many messages. Each poll costs two queries and a sync on
+/// The minimum time after a poll that found at least this many messages. Each poll costs three queries and a sync on
 /// every replica.
 const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
 /// The maximum number of messages that are polled together.
@@ -39,7 +39,7 @@ pub(super) async fn run<S: Store>(
     let mut waiting: BTreeMap<i64, (usize, Instant)> = BTreeMap::new();
     // The first number of the next poll. It passes large rows whose transactions are still open.
     let mut first = 0;
-    let (mut batches, room) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+    let mut batches = JoinSet::new();
     let mut delays = POLL.build();
     let mut next_poll = Instant::now();
     loop {
@@ -55,6 +55,7 @@ pub(super) async fn run<S: Store>(
             () = until_stopped(&mut stopped) => break,
         }
         tokio::time::sleep_until(next_poll).await;
+        shared.window.until_room().await;
         while new.len() < MAX_WAITING
             && let Ok(row) = saved.try_recv()
         {
@@ -70,17 +71,8 @@ pub(super) async fn run<S: Store>(
         }
         let candidates = waiting.range(first..).chain(waiting.range(..first));
         let numbers: Vec<i64> = one_batch(candidates.map(|(number, (size, _))| (*number, *size))).collect();
-        let committed = match shared.has_groups() {
-            true => shared.store.committed_without_group(&shared.name, &numbers, MAX_BATCH).await,
-            false => shared.store.committed_in(&shared.name, &numbers, MAX_BATCH).await,
-        };
-        let committed = match committed {
-            Ok(committed) => committed,
-            Err(error) => {
-                tracing::debug!(outbox = shared.name, %error, "cannot look for commits");
-                continue;
-            }
-        };
+        let select = shared.store.select(shared.selection(Wanted::Untried(&numbers)));
+        let Some(committed) = shared.attempt("cannot look for commits", select).await else { continue };
         first = numbers.last().filter(|_| committed.is_empty()).map_or(0, |last| last + 1);
         if committed.is_empty() {
             continue;
@@ -90,19 +82,13 @@ pub(super) async fn run<S: Store>(
             next_poll = now + BUSY.1;
         }
         for row in &committed {
-            waiting.remove(&row.number);
+            waiting.remove(&row.id.number);
         }
         while batches.try_join_next().is_some() {}
-        let size = |row: &Row| (row.body.len() + row.properties.len()).max(MIN_SIZE);
-        let bytes = committed.iter().map(size).sum::<usize>().min(MAX_IN_FLIGHT);
-        let taken = Arc::clone(&room).acquire_many_owned(u32::try_from(bytes).unwrap_or_default()).await;
-        // After the grace period, the relay takes over.
-        let begun = shared.begin(&committed, None, GRACE).await;
-        let shared = Arc::clone(&shared);
-        batches.spawn(async move {
-            shared.settle(shared.end(begun).await).await;
-            drop(taken);
-        });
+        // After the grace period, the relay takes over, also for the rows that are not admitted.
+        let admitted = shared.admit(committed).await.unwrap_or_default();
+        let flights = shared.begin_batch(admitted, GRACE).await;
+        batches.spawn(Arc::clone(&shared).finish_batch(flights));
         delays = POLL.build();
     }
     while batches.join_next().await.is_some() {}

@@ -6,29 +6,33 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::delivery::Results;
-use super::{DatabaseError, GroupedRow, MAX_BATCH, MAX_IN_FLIGHT, MIN_SIZE, Row, Shared, Store, after, one_batch};
+use super::window::OVERDUE;
+use super::{GroupedRow, MAX_BATCH, Outcome, Shared, Store, VersionedRow, Wanted, after, one_batch};
+use crate::broker::Deadline;
 use crate::stop::{Stopped, is_stopped, until_stopped};
 
 /// The pause after a sweep. It doubles from the first value to the second while sweeps find nothing.
 const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// The size of the rows that wait in runs at which no further run starts.
+const MAX_WAITING_BYTES: usize = 16 << 20;
 
 /// Runs until the outbox stops, and finishes the messages in flight.
 pub(super) async fn run<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
-    let mut groups = Groups { shared, runs: JoinSet::new(), busy: HashSet::new(), bytes: 0, after: Vec::new() };
+    let mut groups =
+        Groups { shared, runs: JoinSet::new(), busy: HashSet::new(), waiting_bytes: Arc::default(), after: Vec::new() };
     let idle = ExponentialBuilder::new().with_min_delay(2 * MIN_PAUSE).with_max_delay(MAX_PAUSE).without_max_times();
     let mut delays = idle.build();
     while !is_stopped(&stopped) {
         let began = Instant::now();
-        let has_progress = shared.note("cannot look for groups", groups.sweep(&stopped).await) == Some(true);
+        let has_progress = groups.sweep(&stopped).await == Some(true);
         let pause = if has_progress {
             delays = idle.build();
             MIN_PAUSE
@@ -51,9 +55,9 @@ pub(super) async fn run<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped)
 struct Groups<'a, S> {
     shared: &'a Arc<Shared<S>>,
     runs: JoinSet<Finished>,
-    /// The groups whose runs are not settled, and the sum of their sizes.
+    /// The groups whose runs are not settled.
     busy: HashSet<Vec<u8>>,
-    bytes: usize,
+    waiting_bytes: Arc<AtomicUsize>,
     /// The last group that the sweep has passed; empty at its start.
     after: Vec<u8>,
 }
@@ -61,66 +65,114 @@ struct Groups<'a, S> {
 /// A run that has ended.
 struct Finished {
     group: Vec<u8>,
+    outcomes: Vec<Outcome>,
+}
+
+/// The rows that a run has yet to send. They count towards [`MAX_WAITING_BYTES`] until this is dropped.
+struct Waiting {
+    rows: std::vec::IntoIter<VersionedRow>,
     bytes: usize,
-    results: Results,
+    total: Arc<AtomicUsize>,
+}
+
+impl Waiting {
+    fn new(rows: Vec<VersionedRow>, total: &Arc<AtomicUsize>) -> Self {
+        let bytes = rows.iter().map(|versioned| versioned.row.weight()).sum();
+        total.fetch_add(bytes, Relaxed);
+        Self { rows: rows.into_iter(), bytes, total: Arc::clone(total) }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl<S: Store> Groups<'_, S> {
-    /// Continues the sweep until it ends or memory is used up. Returns whether a run has begun or ended.
-    async fn sweep(&mut self, stopped: &Stopped) -> Result<bool, DatabaseError> {
+    /// Continues the sweep until it ends or memory is used up. Returns whether a run has begun or ended, or `None`
+    /// if the database fails.
+    async fn sweep(&mut self, stopped: &Stopped) -> Option<bool> {
         let mut has_progress = self.settle(None).await;
-        let may_send = |shared: &Shared<S>| shared.has_groups() && shared.is_relay.load(Relaxed);
-        while may_send(self.shared) && self.bytes < MAX_IN_FLIGHT && !is_stopped(stopped) {
-            let page = self.shared.store.grouped(&self.shared.name, &self.after, MAX_BATCH).await?;
+        while self.may_send() && !is_stopped(stopped) {
+            // The other senders refill the window as soon as it has room, so polling would rarely find any.
+            if timeout(MAX_PAUSE, self.shared.window.until_room()).await.is_err() {
+                break;
+            }
+            let page = self.page().await?;
             let sendable = sendable(&page, &self.busy, after(Duration::ZERO));
             let batch: Vec<&GroupedRow> = one_batch(sendable.iter().map(|row| (*row, row.size))).collect();
             let last = match batch.len() < sendable.len() {
                 true => batch.last().copied(),
                 false => page.last().filter(|_| page.len() as i64 == MAX_BATCH),
             };
+            let started = self.start(&batch, stopped).await;
             self.after = last.map(|row| row.group.clone()).unwrap_or_default();
-            has_progress |= self.start(&batch, stopped).await?;
+            has_progress |= started?;
             if self.after.is_empty() {
                 break;
             }
             has_progress |= self.settle(None).await;
         }
-        Ok(has_progress)
+        Some(has_progress)
     }
 
-    /// Starts a run for each group of these rows. Returns whether there are any.
-    async fn start(&mut self, batch: &[&GroupedRow], stopped: &Stopped) -> Result<bool, DatabaseError> {
+    fn may_send(&self) -> bool {
+        self.shared.has_groups()
+            && self.shared.is_relay.load(Relaxed)
+            && self.waiting_bytes.load(Relaxed) < MAX_WAITING_BYTES
+    }
+
+    async fn page(&self) -> Option<Vec<GroupedRow>> {
+        let shared = self.shared;
+        shared.attempt("cannot look for groups", shared.store.grouped(&shared.name, &self.after, MAX_BATCH)).await
+    }
+
+    /// Starts a run for each group of these rows that can proceed. Returns whether there are any.
+    async fn start(&mut self, batch: &[&GroupedRow], stopped: &Stopped) -> Option<bool> {
         if batch.is_empty() {
-            return Ok(false);
+            return Some(false);
         }
+        let shared = self.shared;
         let numbers: Vec<i64> = batch.iter().map(|row| row.number).collect();
-        let loaded = self.shared.store.load(&numbers).await?;
-        let mut loaded: HashMap<i64, Row> = loaded.into_iter().map(|row| (row.number, row)).collect();
-        for run in batch.chunk_by(|a, b| a.group == b.group) {
-            let (group, bytes) = (run[0].group.clone(), run.iter().map(|row| row.size.max(MIN_SIZE)).sum());
-            // A missing row was confirmed or discarded meanwhile.
-            let rows = run.iter().filter_map(|row| loaded.remove(&row.number)).collect();
-            self.busy.insert(group.clone());
-            self.bytes += bytes;
-            let (shared, stopped) = (Arc::clone(self.shared), stopped.clone());
-            self.runs.spawn(async move {
-                let results = send(&shared, &String::from_utf8_lossy(&group), rows, &stopped).await;
-                Finished { group, bytes, results }
-            });
+        let select = shared.store.select(shared.selection(Wanted::Numbers(&numbers)));
+        let selected = shared.attempt("cannot read the messages of groups", select).await?;
+        let admitted = shared.admit(selected).await?;
+        if admitted.is_empty() {
+            return Some(false);
         }
-        Ok(true)
+        let mut admitted: HashMap<i64, VersionedRow> = admitted.into_iter().map(|row| (row.id.number, row)).collect();
+        // After a failover since the page was read, its numbers would belong to other rows.
+        let page = self.page().await?;
+        let current: HashMap<&[u8], &[GroupedRow]> =
+            page.chunk_by(|a, b| a.group == b.group).map(|rows| (&rows[0].group[..], rows)).collect();
+        let mut has_started = false;
+        for run in batch.chunk_by(|a, b| a.group == b.group) {
+            let group = run[0].group.clone();
+            let Some(current) = current.get(&group[..]) else { continue };
+            let unchanged = run.iter().zip(*current).take_while(|(before, now)| **before == *now);
+            // No row may overtake one that was not admitted.
+            let rows: Vec<VersionedRow> = unchanged.map_while(|(row, _)| admitted.remove(&row.number)).collect();
+            if rows.is_empty() {
+                continue;
+            }
+            has_started = true;
+            self.busy.insert(group.clone());
+            let waiting = Waiting::new(rows, &self.waiting_bytes);
+            self.runs.spawn(send(Arc::clone(shared), group, waiting, stopped.clone()));
+        }
+        Some(has_started)
     }
 
     /// Records the results of `first` and all other runs that have ended. Returns whether any were recorded.
     async fn settle(&mut self, first: Option<Finished>) -> bool {
-        let mut results = Results::default();
+        let mut outcomes = Vec::new();
         // Only a shutdown of the runtime cancels a run.
         for finished in first.into_iter().chain(std::iter::from_fn(|| self.runs.try_join_next()?.ok())) {
             self.busy.remove(&finished.group);
-            self.bytes -= finished.bytes;
-            results.append(finished.results);
+            outcomes.extend(finished.outcomes);
         }
-        !(results.confirmed.is_empty() && results.failed.is_empty()) && self.shared.settle(results).await
+        !outcomes.is_empty() && self.shared.settle(&outcomes).await
     }
 }
 
@@ -135,17 +187,27 @@ fn sendable<'a>(page: &'a [GroupedRow], busy: &HashSet<Vec<u8>>, now: i64) -> Ve
     page.chunk_by(|a, b| a.group == b.group).flat_map(run).collect()
 }
 
-/// Sends rows one after another, until one fails or this process stops relaying.
-async fn send<S: Store>(shared: &Shared<S>, group: &str, rows: Vec<Row>, stopped: &Stopped) -> Results {
-    let mut results = Results::default();
-    for row in rows {
-        let begun = shared.begin(&[row], Some(group), shared.broker.send_timeout()).await;
-        results.append(shared.end(begun).await);
-        if !results.failed.is_empty() || is_stopped(stopped) || !shared.is_relay.load(Relaxed) {
+/// Sends rows one after another, until one fails or is overdue, or this process stops relaying.
+async fn send<S: Store>(shared: Arc<Shared<S>>, group: Vec<u8>, waiting: Waiting, stopped: Stopped) -> Finished {
+    let name = String::from_utf8_lossy(&group).into_owned();
+    let mut waiting = Some(waiting);
+    let mut outcomes = Vec::new();
+    while let Some(row) = waiting.as_mut().and_then(|waiting| waiting.rows.next()) {
+        let mut flight = shared.begin(row, Some(&name), Deadline::after(shared.broker.send_timeout())).await;
+        let outcome = loop {
+            match shared.outcome(&mut flight, Instant::now() + OVERDUE).await {
+                Some(outcome) => break outcome,
+                // Other groups need the memory.
+                None => waiting = None,
+            }
+        };
+        let has_failed = outcome.failed.is_some();
+        outcomes.push(outcome);
+        if has_failed || is_stopped(&stopped) || !shared.is_relay.load(Relaxed) {
             break;
         }
     }
-    results
+    Finished { group, outcomes }
 }
 
 #[cfg(test)]

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use super::{DatabaseError, Row, Shared, Status, Store};
-use crate::message::Fields;
+use super::{DatabaseError, Row, Shared, Status, Store, in_time};
 
 /// How long an error of the background tasks is reported. It is logged once in this time.
 const ERROR_RETENTION: Duration = Duration::from_secs(30);
+/// How long the election may fail before that is a problem.
+const ELECTION_TOLERANCE: Duration = Duration::from_secs(5);
+/// The number of sightings at which every other one is dropped.
+const MAX_SIGHTINGS: usize = 1024;
 
 /// The state of an outbox, from [`Outbox::health`](super::Outbox::health).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +19,9 @@ const ERROR_RETENTION: Duration = Duration::from_secs(30);
 pub struct Health {
     /// The number of messages with each status. A status without messages is missing.
     pub counts: BTreeMap<Status, i64>,
+    /// Whether the outbox has at least [`MAX_COUNT`](Self::MAX_COUNT) messages, so that `counts` and `blocked_groups` are
+    /// lower bounds. [`Outbox::count`](super::Outbox::count) is exact.
+    pub is_capped: bool,
     /// The age of the oldest unsent message; zero if there is none.
     pub oldest_age: Duration,
     /// The number of groups that wait behind a message that has failed.
@@ -24,19 +30,24 @@ pub struct Health {
     pub reason: Option<String>,
     /// Whether this process is the relay.
     pub is_relay: bool,
+    /// Why this process has been unable to take part in the election of the relay for several seconds.
+    pub election_error: Option<String>,
 }
 
 impl Health {
     /// The usual argument of [`problem`](Self::problem).
     pub const MAX_AGE: Duration = Duration::from_secs(60);
+    /// The number of messages at which counting stops, so that a backlog does not slow the health check.
+    pub const MAX_COUNT: i64 = 10_000;
 
-    /// Describes the problem if a message is unroutable, was given up, or has waited for longer than `max_age`.
+    /// Describes the problem if a message is unroutable, was given up, or has waited for longer than `max_age`, or if
+    /// no relay can be elected.
     #[must_use]
     pub fn problem(&self, max_age: Duration) -> Option<String> {
         let failed = self.counts.iter().filter(|(status, count)| **status != Status::Sending && **count > 0);
         let mut parts: Vec<String> = failed.map(|(status, count)| format!("{}: {count}", status.name())).collect();
         if parts.is_empty() && self.oldest_age <= max_age {
-            return None;
+            return self.election_error.clone();
         }
         parts.extend((self.blocked_groups > 0).then(|| format!("blocked groups: {}", self.blocked_groups)));
         let reason = self.reason.as_deref().unwrap_or("no attempt has ended yet");
@@ -50,18 +61,37 @@ impl Health {
 pub(super) struct Observations {
     /// The last error of a background task, and when it was logged.
     error: Option<(String, Instant)>,
-    /// The number of the oldest row, and when it became that.
-    oldest: Option<(i64, Instant)>,
+    /// The election's last error, and since when it has been failing.
+    election_error: Option<(String, Instant)>,
+    /// For some row numbers, a time at which all rows up to that number had been inserted.
+    sightings: BTreeMap<i64, Instant>,
 }
 
 impl Observations {
     /// The age by the row's timestamp. Without one, or with one from a clock that is ahead, a lower bound.
-    fn age(&mut self, row: &Row) -> Duration {
-        self.oldest.take_if(|(number, _)| *number != row.number);
-        let observed = self.oldest.get_or_insert((row.number, Instant::now())).1.elapsed();
-        let timestamp = serde_json::from_str::<Fields>(&row.properties).ok().and_then(|fields| fields.timestamp);
+    fn age(&mut self, oldest: &Row, last_number: i64) -> Duration {
+        let observed = self.first_seen(oldest.number, last_number, Instant::now()).elapsed();
+        let properties: serde_json::Value = serde_json::from_str(&oldest.properties).unwrap_or_default();
         let since = |seconds| UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_secs(seconds));
-        timestamp.map_or(observed, |seconds| since(seconds).max(observed))
+        properties["timestamp"].as_u64().map_or(observed, |seconds| since(seconds).max(observed))
+    }
+
+    /// Notes the table's range of numbers, and returns since when the first is known to exist. While a backlog drains,
+    /// that is long before the row became the oldest.
+    fn first_seen(&mut self, first: i64, last: i64, now: Instant) -> Instant {
+        // Higher numbers are forgotten, because they may be issued again.
+        let last_seen = self.sightings.split_off(&last).into_values().next().unwrap_or(now);
+        self.sightings = self.sightings.split_off(&first);
+        if self.sightings.len() >= MAX_SIGHTINGS {
+            self.sightings = std::mem::take(&mut self.sightings).into_iter().step_by(2).collect();
+        }
+        self.sightings.insert(last, last_seen);
+        self.sightings.values().next().copied().unwrap_or(now)
+    }
+
+    pub(super) fn note_election(&mut self, error: Option<&DatabaseError>) {
+        let since = self.election_error.take().map_or_else(Instant::now, |(_, since)| since);
+        self.election_error = error.map(|error| (format!("cannot elect a relay: {error}"), since));
     }
 
     fn recent_error(&self) -> Option<&String> {
@@ -83,14 +113,23 @@ impl<S: Store> Shared<S> {
     }
 
     pub(super) async fn health(&self) -> Result<Health, DatabaseError> {
-        let counts = self.store.count(&self.name).await?;
-        let mut health = Health { counts, is_relay: self.is_relay.load(Relaxed), ..Health::default() };
-        let Some(oldest) = self.store.oldest(&self.name).await? else { return Ok(health) };
-        if self.has_groups() {
-            health.blocked_groups = self.store.blocked_groups(&self.name).await?;
-        }
+        let summary = in_time(self.store.summary(&self.name, self.has_groups())).await?;
         let mut observations = self.observations.lock();
-        health.oldest_age = observations.age(&oldest);
+        let election_error =
+            observations.election_error.clone().filter(|(_, since)| since.elapsed() >= ELECTION_TOLERANCE);
+        let mut health = Health {
+            counts: summary.counts,
+            is_capped: summary.is_capped,
+            blocked_groups: summary.blocked_groups,
+            is_relay: self.is_relay.load(Relaxed),
+            election_error: election_error.map(|(text, _)| text),
+            ..Health::default()
+        };
+        let Some(oldest) = summary.oldest else {
+            observations.sightings.clear();
+            return Ok(health);
+        };
+        health.oldest_age = observations.age(&oldest, summary.last_number);
         health.reason = observations.recent_error().cloned().or(oldest.reason);
         Ok(health)
     }
@@ -106,5 +145,26 @@ pub(super) async fn report<S: Store>(shared: std::sync::Arc<Shared<S>>, mut stop
         if !crate::stop::pause(INTERVAL, &mut stopped).await {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_age_while_they_wait_behind_others() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut observations = Observations::default();
+        assert_eq!(observations.first_seen(1, 100, at(0)), at(0));
+        assert_eq!(observations.first_seen(50, 200, at(1)), at(0));
+        assert_eq!(observations.first_seen(150, 150, at(2)), at(1));
+        // A failover has issued this number again.
+        assert_eq!(observations.first_seen(160, 160, at(3)), at(3));
+        for last in 200..5000 {
+            assert_eq!(observations.first_seen(160, last, at(4)), at(3));
+        }
+        assert!(observations.sightings.len() <= MAX_SIGHTINGS);
     }
 }

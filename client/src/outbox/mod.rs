@@ -30,15 +30,18 @@
 //! # }
 //! ```
 
+mod deadline;
 mod delivery;
 mod election;
 mod express;
 mod groups;
 mod health;
 mod relay;
+mod selection;
 mod store;
+mod window;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -47,9 +50,14 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 
+pub(crate) use self::deadline::in_time;
+use self::deadline::{LONG_TIMEOUT, within};
 pub(crate) use self::delivery::after;
 pub use self::health::Health;
-pub use self::store::{DatabaseError, Failed, GroupedRow, Row, Status, Store};
+pub(crate) use self::selection::claimed;
+pub use self::selection::{Destination, Outcome, RowId, Selection, VersionedRow, Wanted};
+pub use self::store::{DatabaseError, Failed, GroupedRow, Row, Status, Store, Summary, UnsafeSetup};
+use self::window::Window;
 use crate::backoff::Backoff;
 use crate::message::Message;
 use crate::{Broker, MessageError};
@@ -60,10 +68,7 @@ const EXPRESS: usize = 10_000;
 const MAX_BATCH: i64 = 200;
 /// The size in bytes at which a batch ends.
 const MAX_BATCH_BYTES: usize = 4 << 20;
-/// The bytes that the fast path, and the groups, may have in flight. The limit is high, so that a queue without a leader
-/// does not block the others.
-const MAX_IN_FLIGHT: usize = 16 << 20;
-/// The least size that a message counts as. It limits the messages in flight to about 5,000.
+/// The least size that a message counts as, so that limits in bytes also limit the number of messages.
 const MIN_SIZE: usize = 3 << 10;
 /// How long the process that saved a message has to send it, before the relay does.
 const GRACE: Duration = Duration::from_secs(5);
@@ -136,14 +141,27 @@ struct Shared<S> {
     /// See [`Store::has_groups`]. It becomes true when another process upgrades the tables.
     has_groups: AtomicBool,
     is_relay: AtomicBool,
-    /// Whether the last send has failed because of an outage.
+    /// Whether sending has failed in a way that might not affect another process.
     is_cut_off: AtomicBool,
+    /// The database operations whose last [attempt](Self::attempt) has timed out.
+    timed_out: Mutex<HashSet<&'static str>>,
+    window: Window,
     /// Signals that this process has saved a message of a group.
     saved_in_group: Notify,
     observations: Mutex<health::Observations>,
 }
 
 impl<S> Shared<S> {
+    /// Makes this process release the relay's lease, if it holds it.
+    fn give_way(&self) {
+        self.is_cut_off.store(true, Relaxed);
+    }
+
+    fn selection<'a>(&'a self, wanted: Wanted<'a>) -> Selection<'a> {
+        let skips_groups = self.has_groups() && !matches!(wanted, Wanted::Numbers(_));
+        Selection { outbox: &self.name, wanted, skips_groups, limit: MAX_BATCH }
+    }
+
     fn has_groups(&self) -> bool {
         self.has_groups.load(Relaxed)
     }
@@ -154,7 +172,7 @@ impl<S: Store> Outbox<S> {
     /// same database share the work.
     ///
     /// # Errors
-    /// The tables cannot be created.
+    /// The tables cannot be created, or the setup is [unsafe](UnsafeSetup).
     pub async fn open(broker: Broker, store: S, name: impl Into<String>) -> Result<Self, DatabaseError> {
         Self::open_with(broker, store, name, Retries::default()).await
     }
@@ -162,15 +180,20 @@ impl<S: Store> Outbox<S> {
     /// Like [`open`](Self::open), with a custom retry policy.
     ///
     /// # Errors
-    /// The tables cannot be created.
+    /// The tables cannot be created, or the setup is [unsafe](UnsafeSetup).
     pub async fn open_with(
         broker: Broker,
         store: S,
         name: impl Into<String>,
         retries: Retries,
     ) -> Result<Self, DatabaseError> {
+        let name = name.into();
+        if name.is_empty() {
+            return Err(UnsafeSetup::new("the outbox's name is empty", "use the value of the column outbox").into());
+        }
         store.create().await?;
-        let (name, has_groups) = (name.into(), store.has_groups().await?);
+        in_time(store.check(&name)).await?;
+        let has_groups = in_time(store.has_groups()).await?;
         if !has_groups {
             tracing::warn!(
                 outbox = name,
@@ -178,17 +201,18 @@ impl<S: Store> Outbox<S> {
             );
         }
         let has_groups = AtomicBool::new(has_groups);
-        let (is_relay, is_cut_off, saved_in_group, observations) = Default::default();
         let shared = Arc::new(Shared {
             store,
             name,
             broker,
             retries,
             has_groups,
-            is_relay,
-            is_cut_off,
-            saved_in_group,
-            observations,
+            is_relay: AtomicBool::default(),
+            is_cut_off: AtomicBool::default(),
+            timed_out: Mutex::default(),
+            window: Window::default(),
+            saved_in_group: Notify::new(),
+            observations: Mutex::default(),
         });
         let (express, saved) = mpsc::channel(EXPRESS);
         let (stop, stopped) = watch::channel(false);
@@ -238,7 +262,7 @@ impl<S: Store> Outbox<S> {
     /// # Errors
     /// The database returned an error.
     pub async fn count(&self) -> Result<BTreeMap<Status, i64>, DatabaseError> {
-        self.inner.shared.store.count(&self.inner.shared.name).await
+        within(LONG_TIMEOUT, self.inner.shared.store.count(&self.inner.shared.name)).await
     }
 
     /// Returns up to `most` messages with this status, oldest first.
@@ -246,7 +270,7 @@ impl<S: Store> Outbox<S> {
     /// # Errors
     /// The database returned an error.
     pub async fn list(&self, status: Status, most: i64) -> Result<Vec<Row>, DatabaseError> {
-        self.inner.shared.store.list(&self.inner.shared.name, status, most).await
+        within(LONG_TIMEOUT, self.inner.shared.store.list(&self.inner.shared.name, status, most)).await
     }
 
     /// Schedules all messages with this status to be sent again, for example after a missing queue was declared.
@@ -264,7 +288,7 @@ impl<S: Store> Outbox<S> {
     /// # Errors
     /// The database returned an error.
     pub async fn discard(&self, number: i64) -> Result<bool, DatabaseError> {
-        self.inner.shared.store.discard(&self.inner.shared.name, number).await
+        within(LONG_TIMEOUT, self.inner.shared.store.discard(&self.inner.shared.name, number)).await
     }
 
     /// Waits for the messages in flight, and stops sending. Other processes, or this one after a restart, send the

@@ -6,12 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
-use super::{MAX_BATCH, Shared, Store, after, election, groups};
+use super::{Shared, Store, Wanted, after, election, groups};
 use crate::stop::{Stopped, is_stopped, pause};
 
 /// The interval between polls for due messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest pause after a slow poll.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs until the outbox stops. The lease is released only after the messages in flight are settled, or the next relay
 /// would send them again.
@@ -24,25 +28,52 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, stopped: Stopped) {
     tokio::join!(send, election::run(&shared, finished));
 }
 
-async fn send_due<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
+async fn send_due<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
+    let mut batches = JoinSet::new();
+    // A sweep continues here after an interruption, or the first rows could starve the others.
+    let mut last = None;
     while !is_stopped(&stopped) {
-        if !(shared.is_relay.load(Relaxed) && send_batch(shared).await) {
-            pause(POLL_INTERVAL, &mut stopped).await;
+        let began = Instant::now();
+        if sweep(shared, &mut batches, &mut last, &stopped).await == Some(true) {
+            // New rows accumulate meanwhile, and make a larger batch.
+            let _ = timeout(POLL_INTERVAL, batches.join_next()).await;
+        } else {
+            // Passing many rows that cannot be sent takes long, and must not keep the database busy.
+            pause((4 * began.elapsed()).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL), &mut stopped).await;
         }
     }
+    while batches.join_next().await.is_some() {}
 }
 
-/// Sends one batch of due messages. Returns whether to poll again immediately.
-async fn send_batch<S: Store>(shared: &Shared<S>) -> bool {
-    let (store, now) = (&shared.store, after(Duration::ZERO));
-    let due = match shared.has_groups() {
-        true => store.due_without_group(&shared.name, now, MAX_BATCH).await,
-        false => store.due(&shared.name, now, MAX_BATCH).await,
-    };
-    let Some(due) = shared.note("cannot look for due messages", due).filter(|due| !due.is_empty()) else {
-        return false;
-    };
-    let begun = shared.begin(&due, None, shared.broker.send_timeout()).await;
-    // If the table cannot be written, the same messages would be resent in a tight loop.
-    shared.settle(shared.end(begun).await).await
+/// Passes over the due rows once, by number, so that rows that cannot be sent hide no others. Returns whether any were
+/// sent, or `None` if the database fails.
+async fn sweep<S: Store>(
+    shared: &Arc<Shared<S>>,
+    batches: &mut JoinSet<()>,
+    last: &mut Option<i64>,
+    stopped: &Stopped,
+) -> Option<bool> {
+    let mut has_sent = false;
+    loop {
+        shared.window.until_room().await;
+        if is_stopped(stopped) || !shared.is_relay.load(Relaxed) {
+            return Some(has_sent);
+        }
+        let in_flight = shared.window.numbers_from(last.unwrap_or(i64::MIN));
+        let stalled = shared.window.stalled();
+        let wanted = Wanted::Due { now: after(Duration::ZERO), after: *last, in_flight: &in_flight, stalled: &stalled };
+        let mut due =
+            shared.attempt("cannot look for due messages", shared.store.select(shared.selection(wanted))).await?;
+        *last = due.last().map(|row| row.id.number);
+        if last.is_none() {
+            return Some(has_sent);
+        }
+        // A store without versions also returns rows in flight, which may be settled by now.
+        due.retain(|row| in_flight.binary_search(&row.id.number).is_err());
+        let admitted = shared.admit(due).await?;
+        has_sent |= !admitted.is_empty();
+        let flights = shared.begin_batch(admitted, shared.broker.send_timeout()).await;
+        while batches.try_join_next().is_some() {}
+        batches.spawn(Arc::clone(shared).finish_batch(flights));
+    }
 }

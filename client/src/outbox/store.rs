@@ -6,8 +6,26 @@ use std::future::Future;
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::{Destination, MIN_SIZE, Outcome, RowId, Selection, VersionedRow, selection};
+
 /// An error from the database.
 pub type DatabaseError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The [`DatabaseError`] for a setup in which the outbox cannot keep its guarantees. Retrying does not help.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}: {remedy}")]
+pub struct UnsafeSetup {
+    cause: String,
+    remedy: String,
+}
+
+impl UnsafeSetup {
+    /// Describes what is wrong, and how to fix it.
+    #[must_use]
+    pub fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { cause: cause.into(), remedy: remedy.into() }
+    }
+}
 
 /// The status of a message in an outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
@@ -79,6 +97,33 @@ pub struct Row {
     pub reason: Option<String>,
 }
 
+impl Row {
+    pub(super) fn destination(&self) -> Destination {
+        Destination { exchange: self.exchange.clone(), routing_key: self.routing_key.clone() }
+    }
+
+    /// The bytes that the row counts as in memory limits.
+    pub(super) fn weight(&self) -> usize {
+        (self.body.len() + self.properties.len()).max(MIN_SIZE)
+    }
+}
+
+/// The data from which [`Health`](super::Health) is computed.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The number of rows with each status.
+    pub counts: BTreeMap<Status, i64>,
+    /// The number of groups that have a row with a failed attempt.
+    pub blocked_groups: i64,
+    /// Whether these numbers are only lower bounds.
+    pub is_capped: bool,
+    /// The row with the lowest number. Its body may be left out.
+    pub oldest: Option<Row>,
+    /// The highest number that is known to be in use.
+    pub last_number: i64,
+}
+
 /// A row of a group, without its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupedRow {
@@ -109,6 +154,10 @@ pub struct Failed {
 
 /// The database operations of an outbox. This crate implements them for [`Postgres`](crate::Postgres),
 /// [`MySql`](crate::MySql) and [`Sqlite`](crate::Sqlite). Implement this trait to use another database.
+///
+/// The outbox cancels operations that take too long. If the database can issue a committed row's number again, as after a
+/// failover, override [`select`](Self::select) and [`record_outcomes`](Self::record_outcomes): their defaults identify
+/// rows by number alone.
 pub trait Store: Send + Sync + 'static {
     /// The connection of the caller's transaction.
     type Connection: Send;
@@ -140,7 +189,7 @@ pub trait Store: Send + Sync + 'static {
         self.committed(numbers, most)
     }
 
-    /// Returns up to `most` rows that are due at `now`, the most overdue first. Fewer rows may be returned to save memory.
+    /// Returns up to `most` rows that are due at `now`, oldest first. Fewer rows may be returned to save memory.
     fn due(&self, outbox: &str, now: i64, most: i64) -> impl Future<Output = Result<Vec<Row>, DatabaseError>> + Send;
 
     /// Deletes the confirmed rows, and records the failed attempts.
@@ -171,6 +220,42 @@ pub trait Store: Send + Sync + 'static {
                 first.extend(self.list(outbox, status, 1).await?);
             }
             Ok(first.into_iter().min_by_key(|row| row.number))
+        }
+    }
+
+    /// Fails with [`UnsafeSetup`] if the tables or the database's settings are unsuitable for this outbox.
+    fn check(&self, _outbox: &str) -> impl Future<Output = Result<(), DatabaseError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Returns committed rows with their versions, ordered by number.
+    fn select(
+        &self,
+        selection: Selection<'_>,
+    ) -> impl Future<Output = Result<Vec<VersionedRow>, DatabaseError>> + Send {
+        selection::without_versions(self, selection)
+    }
+
+    /// Returns the numbers of those rows that still exist and are not locked, once they are on disk. Only these are sent.
+    fn claim(&self, ids: &[RowId]) -> impl Future<Output = Result<Vec<i64>, DatabaseError>> + Send {
+        std::future::ready(Ok(ids.iter().map(|id| id.number).collect()))
+    }
+
+    /// Like [`settle`](Self::settle), but skips rows that have another version or are locked. Those are sent again.
+    fn record_outcomes(&self, outcomes: &[Outcome]) -> impl Future<Output = Result<(), DatabaseError>> + Send {
+        let confirmed: Vec<i64> = outcomes.iter().filter(|it| it.failed.is_none()).map(|it| it.id.number).collect();
+        let failed: Vec<Failed> = outcomes.iter().filter_map(|it| it.failed.clone()).collect();
+        async move { self.settle(&confirmed, &failed).await }
+    }
+
+    /// Summarizes the unsent rows. The cost of the default grows with their number.
+    fn summary(&self, outbox: &str, has_groups: bool) -> impl Future<Output = Result<Summary, DatabaseError>> + Send {
+        async move {
+            let counts = self.count(outbox).await?;
+            let oldest = self.oldest(outbox).await?;
+            let blocked_groups = if has_groups { self.blocked_groups(outbox).await? } else { 0 };
+            let last_number = oldest.as_ref().map_or(0, |row| row.number);
+            Ok(Summary { counts, blocked_groups, is_capped: false, oldest, last_number })
         }
     }
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::{Decision, Prepared};
 use crate::message::{Message, millis};
-use crate::outbox::{DatabaseError, after};
+use crate::outbox::{DatabaseError, after, in_time};
 use crate::{Broker, Failure, Running, SendError};
 
 /// How long records are kept, and how often older ones are deleted.
@@ -26,7 +26,8 @@ pub trait Store: Send + Sync + 'static {
     /// The connection of the caller's transaction.
     type Connection: Send;
 
-    /// Creates the tables if they are missing, and returns a random id that this database keeps permanently.
+    /// Creates the tables if they are missing, and returns a random id that this database keeps permanently. A copy of
+    /// the database must get another id.
     fn identify(&self) -> impl Future<Output = Result<String, DatabaseError>> + Send;
 
     /// Records an attempt in the caller's transaction. `now` is in milliseconds since 1970.
@@ -36,6 +37,11 @@ pub trait Store: Send + Sync + 'static {
         attempt: &str,
         now: i64,
     ) -> impl Future<Output = Result<(), DatabaseError>> + Send;
+
+    /// Returns whether the record of a committed attempt is visible. It neither waits nor leaves a tombstone.
+    fn has_record(&self, _attempt: &str) -> impl Future<Output = Result<bool, DatabaseError>> + Send {
+        async { Ok(false) }
+    }
 
     /// Waits for the transaction that has recorded an attempt, and returns whether it has committed durably.
     fn has_committed(&self, attempt: &str, now: i64) -> impl Future<Output = Result<bool, DatabaseError>> + Send;
@@ -87,6 +93,18 @@ struct Inner<S> {
     next_cleanup: Mutex<Instant>,
 }
 
+impl<S: Store> Inner<S> {
+    async fn decide(&self, attempt: Option<&str>) -> Result<Decision, DatabaseError> {
+        let Some(attempt) = attempt else { return Ok(Decision::Later) };
+        let now = after(Duration::ZERO);
+        // A record proves a commit in any copy of the database. A missing one proves a rollback only in the original.
+        if !is_recorded(attempt, &self.database, now) && !self.store.has_record(attempt).await? {
+            return Ok(Decision::Later);
+        }
+        Ok(if self.store.has_committed(attempt, now).await? { Decision::Commit } else { Decision::Rollback })
+    }
+}
+
 impl<S> Clone for PreparedSender<S> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
@@ -122,18 +140,13 @@ impl<S: Store> PreparedSender<S> {
     pub fn answer_checks(&self, checks: impl Into<String>) -> Running {
         let inner = Arc::clone(&self.0);
         self.0.broker.answer_checks(checks, &self.0.queue, move |check_back| {
-            let (inner, now) = (Arc::clone(&inner), after(Duration::ZERO));
+            let inner = Arc::clone(&inner);
             async move {
-                let Some(attempt) = super::attempt(&check_back).filter(|it| is_recorded(it, &inner.database, now))
-                else {
+                let decision = in_time(inner.decide(super::attempt(&check_back))).await;
+                if matches!(decision, Ok(Decision::Later)) {
                     tracing::warn!(id = check_back.message_id(), "this database has no record of a prepared message");
-                    return Ok(Decision::Later);
-                };
-                match inner.store.has_committed(attempt, now).await {
-                    Ok(true) => Ok(Decision::Commit),
-                    Ok(false) => Ok(Decision::Rollback),
-                    Err(error) => Err(Failure::Unavailable(error.to_string())),
                 }
+                decision.map_err(|error| Failure::Unavailable(error.to_string()))
             }
         })
     }

@@ -3,28 +3,21 @@
 //! Rows are changed only by primary key. Under REPEATABLE READ, any other access locks the rows and
 //! gaps that it scans, so it would wait for open transactions and block new messages.
 
-use sqlx::{Connection, MySqlConnection, MySqlPool, QueryBuilder};
+use sqlx::mysql::{MySqlQueryResult, MySqlRow};
+use sqlx::{AssertSqlSafe, Connection, MySqlConnection, MySqlPool, Row as _};
 
-use super::inbox::prepared_store;
-use super::outbox::outbox_store;
-use super::{NO_TRANSACTION, Schema};
-use crate::inbox;
-use crate::outbox::{DatabaseError, Row};
+use super::answer::{Answer, Cell, Record};
+use super::outbox::{insertion, update};
+use super::schema::Schema;
+use super::server::{Borrowed, is_unchanged};
+use super::{Dialect, NO_TRANSACTION};
+use crate::outbox::{DatabaseError, Outcome, Row, RowId, UnsafeSetup, in_time};
 
-type Db = sqlx::MySql;
-
-const SIZE: &str = "length(body) + length(properties)";
-/// The text of a list varies with its length, and would flood the connection's statement cache.
-const CACHES_LISTS: bool = false;
 /// The size of the key columns in bytes.
 const MAX_KEY: usize = 255;
-/// The maximum number of rows that one statement changes.
-const KEYS_PER_STATEMENT: usize = 200;
+/// Servers before MySQL 8.0 and MariaDB 10.6 ignore both comments, and wait for locks.
+const SKIP_LOCKED: &str = "for update /*!80001 skip locked */ /*M!100600 skip locked */";
 
-const SCHEMA: &str = "select count(nullif(table_name = 'warren_outbox', 0)), count(nullif(table_name = 'warren_inbox', 0)), \
-                      count(nullif(table_name = 'warren_state', 0)), (select count(*) from information_schema.columns \
-                      where table_schema = database() and table_name = 'warren_outbox' and column_name = 'message_group') \
-                      from information_schema.tables where table_schema = database()";
 const INNODB_TABLES: &str = "select count(*) from information_schema.tables where table_schema = database() \
                              and table_name in ('warren_outbox', 'warren_inbox') and engine = 'InnoDB'";
 const BINARY_KEYS: &str = "select count(*) from information_schema.columns \
@@ -55,36 +48,13 @@ impl MySql {
         &self.pool
     }
 
-    /// Creates missing tables, and rejects setups in which messages would be lost or sent after a
-    /// rollback.
-    async fn create_tables(&self) -> Result<(), DatabaseError> {
-        // Even `create … if not exists` needs a privilege that applications may lack.
-        let schema = self.schema().await?;
-        if !schema.is_current() {
-            schema.tolerate(self.run_scripts().await)?;
-        }
-        let innodb_tables: i64 = sqlx::query_scalar(INNODB_TABLES).fetch_one(&self.pool).await?;
-        let binary_keys: i64 = sqlx::query_scalar(BINARY_KEYS).fetch_one(&self.pool).await?;
-        if innodb_tables < 2 || binary_keys < 3 {
-            return Err("warren_outbox and warren_inbox must be InnoDB tables with varbinary(255) keys: \
-                        see client/schema/mysql.sql"
-                .into());
-        }
-        if !sqlx::raw_sql(READS_UNCOMMITTED).fetch_all(&self.pool).await?.is_empty() {
-            return Err("the pool uses READ UNCOMMITTED, so the outbox would send uncommitted messages".into());
-        }
-        Ok(())
-    }
-
-    async fn schema(&self) -> Result<Schema, sqlx::Error> {
-        Ok(Schema::of(sqlx::query_as(SCHEMA).fetch_one(&self.pool).await?))
-    }
-
     async fn run_scripts(&self) -> Result<(), sqlx::Error> {
-        // The lock and the timeout end with the connection.
+        // The lock and the timeouts end with the connection, which the server closes if this process freezes.
         let mut connection = self.pool.acquire().await?.detach();
-        sqlx::raw_sql("do get_lock('warren.schema', 60); set lock_wait_timeout = 5").execute(&mut connection).await?;
-        if Schema::of(sqlx::query_as(SCHEMA).fetch_one(&mut connection).await?).lacks_column {
+        sqlx::raw_sql("do get_lock('warren.schema', 60); set lock_wait_timeout = 5, wait_timeout = 10")
+            .execute(&mut connection)
+            .await?;
+        if Schema::of(request(&mut connection, Self::SCHEMA.to_owned()).await?).lacks_column {
             sqlx::raw_sql(include_str!("../../schema/upgrade/mysql.sql")).execute(&mut connection).await?;
         }
         sqlx::raw_sql(include_str!("../../schema/mysql.sql")).execute(&mut connection).await?;
@@ -92,96 +62,129 @@ impl MySql {
     }
 }
 
-async fn insert(connection: &mut MySqlConnection, mut query: QueryBuilder<Db>) -> Result<i64, DatabaseError> {
-    Ok(query.build().execute(connection).await?.last_insert_id().try_into()?)
-}
-
-fn delete(numbers: &[i64]) -> QueryBuilder<Db> {
-    delete_by_key("warren_outbox", "number", numbers)
-}
-
-/// Returns the rows once their transactions are on disk.
-///
-/// InnoDB makes a commit visible before it flushes its log, and recovery rolls such a transaction back. The log is
-/// sequential, so a later commit on the connection that read the rows proves that theirs are durable. Only a transaction
-/// that changes a row is logged, so this one changes a row and restores it.
-async fn durable(connection: &mut MySqlConnection, mut rows: Vec<Row>) -> Result<Vec<Row>, DatabaseError> {
-    const TOUCH: &str = "update warren_outbox set attempts = attempts ^ 1 where number = ?";
-    while let Some(row) = rows.last() {
-        let mut transaction = connection.begin().await?;
-        let mut is_changed = false;
-        for _ in 0..2 {
-            is_changed = sqlx::query(TOUCH).bind(row.number).execute(&mut *transaction).await?.rows_affected() > 0;
-        }
-        transaction.commit().await?;
-        if is_changed {
-            break;
-        }
-        // Another process has sent the row meanwhile.
-        rows.pop();
-    }
-    Ok(rows)
-}
-
-/// A name or message ID for a key column. MySQL would truncate a longer one, and different keys would
-/// become equal.
-fn key(name: &[u8]) -> Result<&[u8], DatabaseError> {
-    if name.len() > MAX_KEY {
-        let text = String::from_utf8_lossy(name);
-        return Err(format!("'{text}' has {} bytes; the limit with MySQL is {MAX_KEY}", name.len()).into());
-    }
-    Ok(name)
-}
-
-fn among(query: &mut QueryBuilder<Db>, numbers: &[i64]) {
-    let mut list = query.push(" in (").separated(", ");
-    for number in numbers {
-        list.push_bind(number);
-    }
-    query.push(")");
-}
-
-/// Deletes the rows whose key `column` has one of the values. Callers can append conditions with `and`.
-///
-/// With `in (…)`, the optimizer scans a small table in spite of index hints. The join forces a lookup per key.
-fn delete_by_key<'v, T>(table: &str, column: &str, values: &'v [T]) -> QueryBuilder<sqlx::MySql>
-where
-    &'v T: sqlx::Encode<'v, sqlx::MySql> + sqlx::Type<sqlx::MySql>,
-{
-    let mut query = QueryBuilder::new("delete t from (");
-    let mut list = query.separated(" union all ");
-    for value in values {
-        list.push("select ").push_bind_unseparated(value).push_unseparated(" as id");
-    }
-    query.push(format_args!(") as k straight_join {table} as t force index (primary) on t.{column} = k.id"));
-    query
-}
-
-/// Also detects a transaction that was started with plain SQL: in auto-commit mode, a savepoint does
-/// not outlast its statement.
-async fn is_in_transaction(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
-    if connection.is_in_transaction() {
-        return Ok(true);
-    }
-    match sqlx::raw_sql("savepoint warren; release savepoint warren").execute(connection).await {
-        Ok(_) => Ok(true),
-        Err(sqlx::Error::Database(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-outbox_store!(MySql);
-prepared_store!(MySql);
-
-impl inbox::Store for MySql {
+impl Dialect for MySql {
     type Connection = MySqlConnection;
 
-    async fn create(&self) -> Result<(), DatabaseError> {
-        self.create_tables().await
+    const SIZE: &str = "length(body) + length(properties)";
+    /// A hash of the message. Different messages without an ID can be equal, so their version also names the server.
+    const VERSION: &str = "sha2(concat_ws('/', hex(outbox), hex(exchange), hex(routing_key), next_attempt, \
+                           sha2(properties, 256), sha2(body, 256), \
+                           if(instr(replace(properties, ' ', ''), '\"message_id\":\"'), '', \
+                           hex(concat_ws('/', @@server_id, @@hostname, @@port)))), 256)";
+    const BY_NUMBER: &str = "warren_outbox force index (primary)";
+    const SCHEMA: &str = "select count(nullif(table_name = 'warren_outbox', 0)), count(nullif(table_name = 'warren_inbox', 0)), \
+                          count(nullif(table_name = 'warren_state', 0)), (select count(*) from information_schema.columns \
+                          where table_schema = database() and table_name = 'warren_outbox' and column_name = 'message_group') \
+                          from information_schema.tables where table_schema = database()";
+    const COLUMNS: &str = "select column_name, is_nullable = 'YES' and coalesce(column_default, 'NULL') = 'NULL' \
+                           from information_schema.columns where table_schema = database() and table_name = 'warren_outbox'";
+    const LOCATION: &str = "select database()";
+    const SKIP_DUPLICATE: &str = "on duplicate key update received = received";
+
+    fn text(text: impl AsRef<[u8]>) -> String {
+        Self::binary(text.as_ref())
     }
 
-    async fn admit(
-        &self,
+    fn delete_by_key(table: &str, column: &str, keys: &[String]) -> String {
+        format!("delete t from {}", by_key(table, column, keys))
+    }
+
+    async fn run(&self, sql: String) -> Result<Answer, DatabaseError> {
+        let mut borrowed = Borrowed::from(&self.pool).await?;
+        let answer = request(borrowed.connection()?, format!("select @@read_only; {sql}; commit")).await?;
+        borrowed.finish(answer)
+    }
+
+    async fn run_durably(&self, sql: String) -> Result<Answer, DatabaseError> {
+        self.run(format!("start transaction; {sql}")).await
+    }
+
+    /// Also rejects setups in which messages would be lost, or sent after a rollback.
+    async fn create_tables(&self) -> Result<(), DatabaseError> {
+        let schema = Schema::read(self).await?;
+        schema.upgrade(self.run_scripts()).await?;
+        let mut counts = in_time(self.run(format!("select ({INNODB_TABLES}), ({BINARY_KEYS})"))).await?.first();
+        let innodb_tables = counts.integer();
+        let binary_keys = counts.integer();
+        if innodb_tables < 2 || binary_keys < 3 {
+            let cause = "warren_outbox and warren_inbox must be InnoDB tables with varbinary(255) keys";
+            return Err(UnsafeSetup::new(cause, "see client/schema/mysql.sql").into());
+        }
+        if !in_time(self.run(READS_UNCOMMITTED.to_owned())).await?.records.is_empty() {
+            let cause = "the pool uses READ UNCOMMITTED, so the outbox would send uncommitted messages";
+            return Err(UnsafeSetup::new(cause, "use any other isolation level").into());
+        }
+        Ok(())
+    }
+
+    async fn check_setup(&self, outbox: &str) -> Result<(), DatabaseError> {
+        const SETTING: &str = "innodb_flush_log_at_trx_commit";
+        const RISK: &str = "can lose transactions whose messages were sent";
+        key(outbox.as_bytes()).map_err(|error| UnsafeSetup::new(error.to_string(), "shorten the outbox's name"))?;
+        match self.run(format!("select @@{SETTING}")).await?.first().integer() {
+            0 => return Err(UnsafeSetup::new(format!("{SETTING} is 0, so a crash {RISK}"), "set it to 1").into()),
+            2 => tracing::warn!("{SETTING} is 2, so a power failure {RISK}: set it to 1"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// InnoDB makes a commit visible before it flushes its log, and recovery rolls such a transaction back. The log is
+    /// sequential, so a later commit proves that the rows are durable. Only a transaction that changes a row is logged, so
+    /// this one changes a row and restores it.
+    fn claiming(ids: &[&RowId]) -> String {
+        const TOUCH: &str = "update warren_outbox set attempts = -1 - attempts where number = @warren_row";
+        let rows = by_key("warren_outbox", "number", &numbers(ids));
+        format!(
+            "set @warren_row = null; select number into @warren_row from {rows} limit 1 {SKIP_LOCKED}; {TOUCH}; {TOUCH}; \
+             select number from {rows} where @warren_row is not null and {} {SKIP_LOCKED}",
+            is_unchanged::<Self>(ids)
+        )
+    }
+
+    async fn record_page(&self, outcomes: &[Outcome]) -> Result<(), DatabaseError> {
+        // Only a select can skip locked rows.
+        let ids = Vec::from_iter(outcomes.iter().map(|outcome| &outcome.id));
+        let select = format!("select number from {} {SKIP_LOCKED}", by_key("warren_outbox", "number", &numbers(&ids)));
+        let unlocked = self.run(select).await?.map(Record::integer);
+        if unlocked.is_empty() {
+            return Ok(());
+        }
+        let mut statements = Vec::new();
+        let mut confirmed = Vec::new();
+        for Outcome { id, failed } in outcomes.iter().filter(|outcome| unlocked.contains(&outcome.id.number)) {
+            match failed {
+                Some(failed) => {
+                    let update = update::<Self>(failed);
+                    statements.push(format!(
+                        "{update} where number = {} and {}",
+                        id.number,
+                        is_unchanged::<Self>(&[id])
+                    ));
+                }
+                None => confirmed.push(id),
+            }
+        }
+        if !confirmed.is_empty() {
+            let delete = Self::delete_by_key("warren_outbox", "number", &numbers(&confirmed));
+            statements.push(format!("{delete} and {}", is_unchanged::<Self>(&confirmed)));
+        }
+        self.run_durably(statements.join("; ")).await.map(drop)
+    }
+
+    async fn insert_row(
+        connection: &mut MySqlConnection,
+        outbox: &str,
+        group: Option<&str>,
+        row: &Row,
+    ) -> Result<i64, DatabaseError> {
+        key(outbox.as_bytes())?;
+        key(group.unwrap_or_default().as_bytes())?;
+        let mut query = insertion::<sqlx::MySql>(outbox, group, row);
+        Ok(query.build().execute(connection).await?.last_insert_id().try_into()?)
+    }
+
+    async fn insert_id(
         connection: &mut MySqlConnection,
         consumer: &str,
         id: &str,
@@ -191,7 +194,8 @@ impl inbox::Store for MySql {
         if !is_in_transaction(connection).await? {
             return Err(NO_TRANSACTION.into());
         }
-        let (consumer, id) = (key(consumer.as_bytes())?, key(id.as_bytes())?);
+        let consumer = key(consumer.as_bytes())?;
+        let id = key(id.as_bytes())?;
         let insert = sqlx::query(
             "insert ignore into warren_inbox (consumer, message_id, fingerprint, received) values (?, ?, ?, ?)",
         );
@@ -206,20 +210,48 @@ impl inbox::Store for MySql {
         );
         Ok(Some(known.bind(consumer).bind(id).fetch_one(connection).await?))
     }
+}
 
-    async fn forget(&self, consumer: &str, before: i64) -> Result<u64, DatabaseError> {
-        let (consumer, mut forgotten) = (key(consumer.as_bytes())?, 0);
-        loop {
-            let page =
-                sqlx::query_scalar("select message_id from warren_inbox where consumer = ? and received < ? limit ?");
-            let ids: Vec<Vec<u8>> =
-                page.bind(consumer).bind(before).bind(KEYS_PER_STATEMENT as i64).fetch_all(&self.pool).await?;
-            if ids.is_empty() {
-                return Ok(forgotten);
-            }
-            let mut delete = delete_by_key("warren_inbox", "message_id", &ids);
-            delete.push(" and consumer = ").push_bind(consumer).push(" and received < ").push_bind(before);
-            forgotten += delete.build().persistent(false).execute(&self.pool).await?.rows_affected();
-        }
+async fn request(connection: &mut MySqlConnection, sql: String) -> Result<Answer, sqlx::Error> {
+    Answer::collect(sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(connection), MySqlQueryResult::rows_affected, cell)
+        .await
+}
+
+fn cell(row: &MySqlRow, column: usize) -> Result<Cell, sqlx::Error> {
+    row.try_get_unchecked(column)
+}
+
+/// A name or message ID for a key column. MySQL would truncate a longer one, and different keys would
+/// become equal.
+fn key(name: &[u8]) -> Result<&[u8], DatabaseError> {
+    if name.len() > MAX_KEY {
+        let text = String::from_utf8_lossy(name);
+        return Err(format!("'{text}' has {} bytes; the limit with MySQL is {MAX_KEY}", name.len()).into());
+    }
+    Ok(name)
+}
+
+fn numbers(ids: &[&RowId]) -> Vec<String> {
+    ids.iter().map(|id| id.number.to_string()).collect()
+}
+
+/// A join whose table `t` has the rows with one of these literals in the key `column`.
+///
+/// With `in (…)`, the optimizer scans a small table in spite of index hints. The join forces a lookup per key.
+fn by_key(table: &str, column: &str, keys: &[String]) -> String {
+    let keys = keys.join(" as id union all select ");
+    format!("(select {keys} as id) as k straight_join {table} as t force index (primary) on t.{column} = k.id")
+}
+
+/// Also detects a transaction that was started with plain SQL: in auto-commit mode, a savepoint does
+/// not outlast its statement.
+async fn is_in_transaction(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
+    if connection.is_in_transaction() {
+        return Ok(true);
+    }
+    match sqlx::raw_sql("savepoint warren; release savepoint warren").execute(connection).await {
+        Ok(_) => Ok(true),
+        Err(sqlx::Error::Database(_)) => Ok(false),
+        Err(error) => Err(error),
     }
 }

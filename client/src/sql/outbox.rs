@@ -1,329 +1,370 @@
 //! The outbox store of all SQL databases.
 
-/// Implements [`outbox::Store`](crate::outbox::Store). The calling module defines:
-///
-/// - `Db`, the sqlx database, and `SIZE`, the SQL for the size of a row;
-/// - `key`, which converts a name to a parameter, and `among`, which appends the condition that a number is in a list;
-/// - `CACHES_LISTS`, whether statements with such lists have the same text;
-/// - the functions `insert`, `delete` and `durable`, and the methods `schema` and `create_tables`.
-macro_rules! outbox_store {
-    ($store:ty) => {
-        const _: () = {
-            use std::collections::BTreeMap;
+use std::collections::BTreeMap;
 
-            use sqlx::{QueryBuilder, Row as _};
+use sqlx::{Database, Encode, QueryBuilder, Type};
 
-            use crate::outbox::{self, Failed, GroupedRow, Row, Status, one_batch};
-            use crate::publisher::UNROUTABLE;
-            use crate::sql::{has_status, status};
+use super::answer::Record;
+use super::schema::{Schema, check_columns};
+use super::{Dialect, PAGE, list};
+use crate::outbox::{
+    DatabaseError, Destination, Failed, GroupedRow, Health, Outcome, Row, RowId, Selection, Status, Store, Summary,
+    VersionedRow, Wanted, claimed, in_time, one_batch,
+};
+use crate::publisher::UNROUTABLE;
 
-            type Query = QueryBuilder<Db>;
-            type Connection = <Db as sqlx::Database>::Connection;
+/// The columns that [`row`] reads before the body.
+const COLUMNS: &str = "number, status, reason, exchange, routing_key, properties, attempts, next_attempt";
+const HAS_FAILED: &str = "(status <> 0 or reason is not null)";
+const IS_UNTRIED: &str = "status = 0 and attempts = 0";
 
-            /// With `*`, cached statements would fail when a column is added.
-            const COLUMNS: &str = "number, exchange, routing_key, properties, attempts, status, next_attempt, reason";
-            const WITHOUT_GROUP: &str = " and coalesce(message_group, '') = ''";
-            /// The maximum number of rows that one statement changes.
-            const PAGE: usize = 200;
-
-            /// `select`, restricted to one outbox.
-            fn select(columns: &str, outbox: &str) -> Result<Query, DatabaseError> {
-                let mut query = Query::new(format!("select {columns} from warren_outbox where outbox = "));
-                query.push_bind(key(outbox.as_bytes())?);
-                Ok(query)
-            }
-
-            /// Text is decoded leniently, because one row that another program has written must not stop the others.
-            fn read(row: &<Db as sqlx::Database>::Row) -> Result<Row, sqlx::Error> {
-                let text = |column| {
-                    row.try_get_unchecked(column).map(|raw: Vec<u8>| String::from_utf8_lossy(&raw).into_owned())
-                };
-                let reason: Option<String> = row.try_get("reason")?;
-                let body: Option<Vec<u8>> = row.try_get_unchecked("body")?;
-                Ok(Row {
-                    number: row.try_get("number")?,
-                    exchange: text("exchange")?,
-                    routing_key: text("routing_key")?,
-                    properties: text("properties")?,
-                    body: body.unwrap_or_default().into(),
-                    attempts: row.try_get("attempts")?,
-                    status: status(row.try_get("status")?, reason.as_deref()),
-                    next_attempt: row.try_get("next_attempt")?,
-                    reason,
-                })
-            }
-
-            fn insertion(outbox: &str, group: Option<&str>, row: &Row) -> Result<Query, DatabaseError> {
-                let mut query = Query::new(
-                    "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt",
-                );
-                let mut values = query
-                    .push(if group.is_some() { ", message_group) values (" } else { ") values (" })
-                    .separated(", ");
-                values.push_bind(key(outbox.as_bytes())?).push_bind(&row.exchange).push_bind(&row.routing_key);
-                values.push_bind(&row.properties).push_bind(&row.body[..]).push_bind(row.next_attempt);
-                if let Some(group) = group {
-                    values.push_bind(key(group.as_bytes())?);
-                }
-                query.push(")");
-                Ok(query)
-            }
-
-            fn by_number(numbers: &[i64]) -> Query {
-                let mut query = Query::new(format!("select {COLUMNS}, body from warren_outbox where number"));
-                among(&mut query, numbers);
-                query
-            }
-
-            impl $store {
-                /// Runs a query from `by_number`.
-                async fn rows(&self, mut query: Query) -> Result<Vec<Row>, DatabaseError> {
-                    let mut connection = self.pool.acquire().await?;
-                    let found = query.build().persistent(CACHES_LISTS).fetch_all(&mut *connection).await?;
-                    durable(&mut connection, found.iter().map(read).collect::<Result<_, _>>()?).await
-                }
-
-                async fn untried(
-                    &self,
-                    condition: &str,
-                    outbox: Option<&str>,
-                    numbers: &[i64],
-                    most: i64,
-                ) -> Result<Vec<Row>, DatabaseError> {
-                    if numbers.is_empty() {
-                        return Ok(Vec::new());
-                    }
-                    let mut query = by_number(numbers);
-                    if let Some(outbox) = outbox {
-                        query.push(" and outbox = ").push_bind(key(outbox.as_bytes())?);
-                    }
-                    query
-                        .push(condition)
-                        .push(" and status = 0 and attempts = 0 order by number limit ")
-                        .push_bind(most);
-                    self.rows(query).await
-                }
-
-                /// Reads the sizes first, to load no more than one batch.
-                async fn due_where(
-                    &self,
-                    condition: &str,
-                    outbox: &str,
-                    now: i64,
-                    most: i64,
-                ) -> Result<Vec<Row>, DatabaseError> {
-                    let mut query = select(&format!("number, {SIZE}"), outbox)?;
-                    query.push(condition).push(" and status = 0 and next_attempt <= ").push_bind(now);
-                    query.push(" order by next_attempt limit ").push_bind(most);
-                    let due: Vec<(i64, i64)> = query.build_query_as().fetch_all(&self.pool).await?;
-                    let numbers: Vec<i64> =
-                        one_batch(due.into_iter().map(|(number, size)| (number, size as usize))).collect();
-                    outbox::Store::load(self, &numbers).await
-                }
-            }
-
-            impl outbox::Store for $store {
-                type Connection = Connection;
-
-                async fn create(&self) -> Result<(), DatabaseError> {
-                    self.create_tables().await
-                }
-
-                async fn insert(
-                    &self,
-                    connection: &mut Connection,
-                    outbox: &str,
-                    row: &Row,
-                ) -> Result<i64, DatabaseError> {
-                    insert(connection, insertion(outbox, None, row)?).await
-                }
-
-                async fn committed(&self, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
-                    self.untried("", None, numbers, most).await
-                }
-
-                async fn committed_in(
-                    &self,
-                    outbox: &str,
-                    numbers: &[i64],
-                    most: i64,
-                ) -> Result<Vec<Row>, DatabaseError> {
-                    self.untried("", Some(outbox), numbers, most).await
-                }
-
-                async fn due(&self, outbox: &str, now: i64, most: i64) -> Result<Vec<Row>, DatabaseError> {
-                    self.due_where("", outbox, now, most).await
-                }
-
-                async fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> Result<(), DatabaseError> {
-                    for numbers in confirmed.chunks(PAGE) {
-                        delete(numbers).build().persistent(CACHES_LISTS).execute(&self.pool).await?;
-                    }
-                    if failed.is_empty() {
-                        return Ok(());
-                    }
-                    let mut transaction = self.pool.begin().await?;
-                    for Failed { number, attempts, status, next_attempt, reason } in failed {
-                        let mut query = Query::new("update warren_outbox set attempts = ");
-                        query.push_bind(attempts).push(", status = ").push_bind(status.number());
-                        query.push(", next_attempt = ").push_bind(next_attempt);
-                        query.push(", reason = ").push_bind(reason.replace('\0', ""));
-                        query.push(" where number = ").push_bind(number).build().execute(&mut *transaction).await?;
-                    }
-                    Ok(transaction.commit().await?)
-                }
-
-                async fn count(&self, outbox: &str) -> Result<BTreeMap<Status, i64>, DatabaseError> {
-                    let columns = format!("status, count(*), count(case when reason = '{UNROUTABLE}' then 1 end)");
-                    let mut query = select(&columns, outbox)?;
-                    let found: Vec<(i16, i64, i64)> =
-                        query.push(" group by status").build_query_as().fetch_all(&self.pool).await?;
-                    let mut counts = BTreeMap::new();
-                    for (stored, all, unroutable) in found {
-                        *counts.entry(status(stored, None)).or_default() += all - unroutable;
-                        *counts.entry(status(stored, Some(UNROUTABLE))).or_default() += unroutable;
-                    }
-                    counts.retain(|_, count| *count > 0);
-                    Ok(counts)
-                }
-
-                async fn list(&self, outbox: &str, status: Status, most: i64) -> Result<Vec<Row>, DatabaseError> {
-                    let mut query = select(&format!("{COLUMNS}, body"), outbox)?;
-                    query.push(" and ").push(has_status(status)).push(" order by number limit ").push_bind(most);
-                    Ok(query.build().fetch_all(&self.pool).await?.iter().map(read).collect::<Result<_, _>>()?)
-                }
-
-                async fn redrive(&self, outbox: &str, status: Status) -> Result<u64, DatabaseError> {
-                    let (mut redriven, mut after) = (0, 0);
-                    loop {
-                        let mut page = select("number", outbox)?;
-                        page.push(" and ").push(has_status(status)).push(" and number > ").push_bind(after);
-                        page.push(format_args!(" order by number limit {PAGE}"));
-                        let numbers: Vec<i64> = page.build_query_scalar().fetch_all(&self.pool).await?;
-                        let Some(last) = numbers.last() else { return Ok(redriven) };
-                        after = *last;
-                        let mut transaction = self.pool.begin().await?;
-                        for number in numbers {
-                            let mut reset = Query::new(
-                                "update warren_outbox set status = 0, attempts = 0, next_attempt = 0, \
-                                 reason = null where number = ",
-                            );
-                            redriven +=
-                                reset.push_bind(number).build().execute(&mut *transaction).await?.rows_affected();
-                        }
-                        transaction.commit().await?;
-                    }
-                }
-
-                async fn discard(&self, outbox: &str, number: i64) -> Result<bool, DatabaseError> {
-                    let mut query = delete(&[number]);
-                    query
-                        .push(" and (status <> 0 or reason is not null) and outbox = ")
-                        .push_bind(key(outbox.as_bytes())?);
-                    Ok(query.build().execute(&self.pool).await?.rows_affected() == 1)
-                }
-
-                async fn oldest(&self, outbox: &str) -> Result<Option<Row>, DatabaseError> {
-                    let mut query = select(&format!("{COLUMNS}, null as body"), outbox)?;
-                    let found = query.push(" order by number limit 1").build().fetch_optional(&self.pool).await?;
-                    Ok(found.as_ref().map(read).transpose()?)
-                }
-
-                async fn has_groups(&self) -> Result<bool, DatabaseError> {
-                    Ok(self.schema().await?.is_current())
-                }
-
-                async fn insert_in_group(
-                    &self,
-                    connection: &mut Connection,
-                    outbox: &str,
-                    group: &str,
-                    row: &Row,
-                ) -> Result<(), DatabaseError> {
-                    Ok(insertion(outbox, Some(group), row)?.build().execute(connection).await.map(drop)?)
-                }
-
-                async fn committed_without_group(
-                    &self,
-                    outbox: &str,
-                    numbers: &[i64],
-                    most: i64,
-                ) -> Result<Vec<Row>, DatabaseError> {
-                    self.untried(WITHOUT_GROUP, Some(outbox), numbers, most).await
-                }
-
-                async fn due_without_group(
-                    &self,
-                    outbox: &str,
-                    now: i64,
-                    most: i64,
-                ) -> Result<Vec<Row>, DatabaseError> {
-                    self.due_where(WITHOUT_GROUP, outbox, now, most).await
-                }
-
-                async fn grouped(
-                    &self,
-                    outbox: &str,
-                    after: &[u8],
-                    most: i64,
-                ) -> Result<Vec<GroupedRow>, DatabaseError> {
-                    let retry_at = format!(
-                        "case when status <> 0 then {} when reason is not null then next_attempt end",
-                        i64::MAX
-                    );
-                    let mut query = select(&format!("number, message_group, {SIZE}, {retry_at}"), outbox)?;
-                    query.push(" and message_group > ").push_bind(key(after)?);
-                    query.push(" order by message_group, number limit ").push_bind(most);
-                    let describe = |row: &<Db as sqlx::Database>::Row| {
-                        let (number, group, size) =
-                            (row.try_get(0)?, row.try_get_unchecked(1)?, row.try_get::<i64, _>(2)?);
-                        Ok(GroupedRow { number, group, size: size as usize, retry_at: row.try_get(3)? })
-                    };
-                    query.build().fetch_all(&self.pool).await?.iter().map(describe).collect()
-                }
-
-                async fn load(&self, numbers: &[i64]) -> Result<Vec<Row>, DatabaseError> {
-                    if numbers.is_empty() {
-                        return Ok(Vec::new());
-                    }
-                    let mut query = by_number(numbers);
-                    query.push(" order by number");
-                    self.rows(query).await
-                }
-
-                async fn blocked_groups(&self, outbox: &str) -> Result<i64, DatabaseError> {
-                    let mut query = select("count(distinct message_group)", outbox)?;
-                    query.push(" and message_group > '' and (status <> 0 or reason is not null)");
-                    Ok(query.build_query_scalar().fetch_one(&self.pool).await?)
-                }
-
-                async fn state(&self, name: &str) -> Result<Option<String>, DatabaseError> {
-                    let mut query = Query::new("select value from warren_state where name = ");
-                    Ok(query.push_bind(name).build_query_scalar().fetch_optional(&self.pool).await?)
-                }
-
-                async fn replace_state(&self, name: &str, old: Option<&str>, new: &str) -> Result<bool, DatabaseError> {
-                    let mut query = Query::new("");
-                    match old {
-                        Some(old) => {
-                            query.push("update warren_state set value = ").push_bind(new);
-                            query.push(" where name = ").push_bind(name).push(" and value = ").push_bind(old)
-                        }
-                        None => query
-                            .push("insert into warren_state values (")
-                            .push_bind(name)
-                            .push(", ")
-                            .push_bind(new)
-                            .push(")"),
-                    };
-                    match query.build().execute(&self.pool).await {
-                        Err(sqlx::Error::Database(error)) if error.is_unique_violation() => Ok(false),
-                        done => Ok(done?.rows_affected() == 1),
-                    }
-                }
-            }
-        };
-    };
+fn row(record: &mut Record) -> Row {
+    let number = record.integer();
+    let stored = record.text().parse().map_or(Status::GivenUp, Status::of);
+    let reason = record.optional_text();
+    let is_unroutable = stored == Status::Sending && reason.as_deref() == Some(UNROUTABLE);
+    Row {
+        number,
+        status: if is_unroutable { Status::Unroutable } else { stored },
+        reason,
+        exchange: record.text(),
+        routing_key: record.text(),
+        properties: record.text(),
+        attempts: record.integer().try_into().unwrap_or(i32::MAX),
+        next_attempt: record.integer(),
+        body: record.bytes().into(),
+    }
 }
 
-pub(super) use outbox_store;
+fn in_outbox<D: Dialect>(outbox: &str) -> String {
+    format!("outbox = {}", D::text(outbox))
+}
+
+/// The condition for the rows that have a status. An unroutable row has the stored status 0 while it is retried.
+fn has_status(status: Status) -> String {
+    match status {
+        Status::Sending => format!("(status = 0 and coalesce(reason, '') <> '{UNROUTABLE}')"),
+        Status::Unroutable => format!("(status = 1 or status = 0 and reason = '{UNROUTABLE}')"),
+        Status::GivenUp => "status not in (0, 1)".to_owned(),
+    }
+}
+
+/// The columns that [`counts`] reads.
+fn count_columns() -> String {
+    list(Status::ALL.map(|status| format!("count(case when {} then 1 end)", has_status(status))))
+}
+
+fn counts(record: &mut Record) -> BTreeMap<Status, i64> {
+    Status::ALL.into_iter().map(|status| (status, record.integer())).filter(|(_, count)| *count > 0).collect()
+}
+
+/// The statement that records a failure, without a condition.
+pub(super) fn update<D: Dialect>(Failed { attempts, status, next_attempt, reason, .. }: &Failed) -> String {
+    format!(
+        "update warren_outbox set attempts = {attempts}, status = {}, next_attempt = {next_attempt}, reason = {}",
+        status.number(),
+        D::text(reason.replace('\0', ""))
+    )
+}
+
+/// The statement of [`Dialect::insert_row`].
+pub(super) fn insertion<'a, Db: Database>(outbox: &'a str, group: Option<&'a str>, row: &'a Row) -> QueryBuilder<Db>
+where
+    &'a str: Encode<'a, Db> + Type<Db>,
+    &'a [u8]: Encode<'a, Db> + Type<Db>,
+    i64: Encode<'a, Db> + Type<Db>,
+{
+    let mut query = QueryBuilder::<Db>::new(
+        "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt",
+    );
+    let mut values =
+        query.push(if group.is_some() { ", message_group) values (" } else { ") values (" }).separated(", ");
+    values.push_bind(outbox).push_bind(row.exchange.as_str()).push_bind(row.routing_key.as_str());
+    values.push_bind(row.properties.as_str()).push_bind(&row.body[..]).push_bind(row.next_attempt);
+    if let Some(group) = group {
+        values.push_bind(group);
+    }
+    query.push(")");
+    query
+}
+
+/// Reads up to `limit` of the rows with these numbers that meet a condition.
+async fn read<D: Dialect>(
+    database: &D,
+    numbers: &[i64],
+    condition: &str,
+    limit: i64,
+) -> Result<Vec<VersionedRow>, DatabaseError> {
+    if numbers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let sql = format!(
+        "select {COLUMNS}, body, {} from {} where number in ({}) and {condition} order by number limit {limit}",
+        D::VERSION,
+        D::BY_NUMBER,
+        list(numbers)
+    );
+    Ok(database.run(sql).await?.map(|record| VersionedRow::new(row(record), Some(record.text()))))
+}
+
+/// Claims rows for the methods that return no versions.
+async fn unversioned<D: Dialect>(database: &D, rows: Vec<VersionedRow>) -> Result<Vec<Row>, DatabaseError> {
+    Ok(claimed(database, rows).await?.into_iter().map(|versioned| versioned.row).collect())
+}
+
+/// Selects and claims rows for the methods that return no versions.
+async fn select_unversioned<D: Dialect>(database: &D, selection: Selection<'_>) -> Result<Vec<Row>, DatabaseError> {
+    let rows = database.select(selection).await?;
+    unversioned(database, rows).await
+}
+
+impl<D: Dialect> Store for D {
+    type Connection = <D as Dialect>::Connection;
+
+    async fn create(&self) -> Result<(), DatabaseError> {
+        self.create_tables().await
+    }
+
+    async fn check(&self, outbox: &str) -> Result<(), DatabaseError> {
+        check_columns(self.run(D::COLUMNS.to_owned()).await?)?;
+        self.check_setup(outbox).await
+    }
+
+    async fn insert(
+        &self,
+        connection: &mut <D as Dialect>::Connection,
+        outbox: &str,
+        row: &Row,
+    ) -> Result<i64, DatabaseError> {
+        D::insert_row(connection, outbox, None, row).await
+    }
+
+    async fn insert_in_group(
+        &self,
+        connection: &mut <D as Dialect>::Connection,
+        outbox: &str,
+        group: &str,
+        row: &Row,
+    ) -> Result<(), DatabaseError> {
+        D::insert_row(connection, outbox, Some(group), row).await.map(drop)
+    }
+
+    async fn select(&self, selection: Selection<'_>) -> Result<Vec<VersionedRow>, DatabaseError> {
+        let Selection { outbox, wanted, skips_groups, limit } = selection;
+        let mut condition = in_outbox::<D>(outbox);
+        if skips_groups {
+            condition += " and coalesce(message_group, '') = ''";
+        }
+        match wanted {
+            Wanted::Numbers(numbers) => read(self, numbers, &condition, limit).await,
+            Wanted::Untried(numbers) => read(self, numbers, &format!("{condition} and {IS_UNTRIED}"), limit).await,
+            Wanted::Due { now, after, in_flight, stalled } => {
+                condition += &format!(" and status = 0 and next_attempt <= {now}");
+                let mut page = condition.clone();
+                if let Some(after) = after {
+                    page += &format!(" and number > {after}");
+                } else {
+                    // The index of due rows spares an idle relay the scan by number.
+                    let any = self.run(format!("select 1 from warren_outbox where {condition} limit 1")).await?;
+                    if any.records.is_empty() {
+                        return Ok(Vec::new());
+                    }
+                }
+                if !in_flight.is_empty() {
+                    page += &format!(" and number not in ({})", list(in_flight));
+                }
+                for Destination { exchange, routing_key } in stalled {
+                    page +=
+                        &format!(" and (exchange <> {} or routing_key <> {})", D::text(exchange), D::text(routing_key));
+                }
+                // The sizes come first, to load no more than one batch.
+                let sql = format!(
+                    "select number, {} from {} where {page} order by number limit {limit}",
+                    D::SIZE,
+                    D::BY_NUMBER
+                );
+                let sizes = self.run(sql).await?.map(|record| (record.integer(), record.integer() as usize));
+                let numbers: Vec<i64> = one_batch(sizes).collect();
+                read(self, &numbers, &condition, limit).await
+            }
+        }
+    }
+
+    async fn claim(&self, ids: &[RowId]) -> Result<Vec<i64>, DatabaseError> {
+        let mut numbers = Vec::new();
+        for page in ids.chunks(PAGE) {
+            let sql = D::claiming(&Vec::from_iter(page));
+            numbers.extend(self.run_durably(sql).await?.map(Record::integer));
+        }
+        Ok(numbers)
+    }
+
+    async fn record_outcomes(&self, outcomes: &[Outcome]) -> Result<(), DatabaseError> {
+        for page in outcomes.chunks(PAGE) {
+            self.record_page(page).await?;
+        }
+        Ok(())
+    }
+
+    async fn summary(&self, outbox: &str, has_groups: bool) -> Result<Summary, DatabaseError> {
+        let in_outbox = in_outbox::<D>(outbox);
+        let group = if has_groups { "message_group" } else { "''" };
+        let rows = format!("select number, status, reason, {group} as name from warren_outbox where {in_outbox}");
+        // Rows that wait for a retry have the latest times, so they are counted first.
+        let sql = format!(
+            "select {counts}, count(distinct case when name > '' and {HAS_FAILED} then name end), min(number), max(number) \
+             from (select * from ({rows} and status = 0 order by next_attempt desc limit {limit}) as active \
+             union all select * from ({rows} and status <> 0 order by status limit {limit}) as ended) as counted",
+            counts = count_columns(),
+            limit = Health::MAX_COUNT,
+        );
+        let mut record = self.run(sql).await?.first();
+        let mut summary =
+            Summary { counts: counts(&mut record), blocked_groups: record.integer(), ..Summary::default() };
+        let Some(mut first) = record.optional_integer() else { return Ok(summary) };
+        summary.last_number = record.integer();
+        summary.is_capped = summary.counts.values().sum::<i64>() >= Health::MAX_COUNT;
+        if summary.is_capped {
+            first = i64::MIN;
+            summary.last_number = self.run("select max(number) from warren_outbox".to_owned()).await?.first().integer();
+        }
+        let sql = format!(
+            "select {COLUMNS} from {} where {in_outbox} and number between {first} and {} order by number limit 1",
+            D::BY_NUMBER,
+            summary.last_number
+        );
+        summary.oldest = self.run(sql).await?.map(row).pop();
+        Ok(summary)
+    }
+
+    async fn count(&self, outbox: &str) -> Result<BTreeMap<Status, i64>, DatabaseError> {
+        let sql = format!("select {} from warren_outbox where {}", count_columns(), in_outbox::<D>(outbox));
+        Ok(counts(&mut self.run(sql).await?.first()))
+    }
+
+    async fn list(&self, outbox: &str, status: Status, most: i64) -> Result<Vec<Row>, DatabaseError> {
+        let condition = format!("{} and {}", in_outbox::<D>(outbox), has_status(status));
+        let sql = format!("select {COLUMNS}, body from warren_outbox where {condition} order by number limit {most}");
+        Ok(self.run(sql).await?.map(row))
+    }
+
+    async fn redrive(&self, outbox: &str, status: Status) -> Result<u64, DatabaseError> {
+        const RESET: &str = "update warren_outbox set status = 0, attempts = 0, next_attempt = 0, reason = null";
+        let condition = format!("{} and {}", in_outbox::<D>(outbox), has_status(status));
+        let mut redriven = 0;
+        let mut after = 0;
+        loop {
+            let page = format!(
+                "select number from {} where {condition} and number > {after} order by number limit {PAGE}",
+                D::BY_NUMBER
+            );
+            let numbers = in_time(self.run(page)).await?.map(Record::integer);
+            let Some(last) = numbers.last() else { return Ok(redriven) };
+            after = *last;
+            let resets =
+                Vec::from_iter(numbers.iter().map(|number| format!("{RESET} where number = {number} and {condition}")));
+            redriven += in_time(self.run_durably(resets.join("; "))).await?.changed;
+        }
+    }
+
+    async fn discard(&self, outbox: &str, number: i64) -> Result<bool, DatabaseError> {
+        let delete = D::delete_by_key("warren_outbox", "number", &[number.to_string()]);
+        Ok(self.run(format!("{delete} and {HAS_FAILED} and {}", in_outbox::<D>(outbox))).await?.changed == 1)
+    }
+
+    async fn has_groups(&self) -> Result<bool, DatabaseError> {
+        Ok(Schema::read(self).await?.has_groups())
+    }
+
+    async fn grouped(&self, outbox: &str, after: &[u8], most: i64) -> Result<Vec<GroupedRow>, DatabaseError> {
+        let sql = format!(
+            "select number, message_group, {size}, case when status <> 0 then {never} when reason is not null then next_attempt end \
+             from warren_outbox where {in_outbox} and message_group > {after} order by message_group, number limit {most}",
+            size = D::SIZE,
+            never = i64::MAX,
+            in_outbox = in_outbox::<D>(outbox),
+            after = D::text(after),
+        );
+        Ok(self.run(sql).await?.map(|record| GroupedRow {
+            number: record.integer(),
+            group: record.bytes(),
+            size: record.integer() as usize,
+            retry_at: record.optional_integer(),
+        }))
+    }
+
+    async fn state(&self, name: &str) -> Result<Option<String>, DatabaseError> {
+        let sql = format!("select value from warren_state where name = {}", D::text(name));
+        Ok(self.run(sql).await?.first().optional_text())
+    }
+
+    async fn replace_state(&self, name: &str, old: Option<&str>, new: &str) -> Result<bool, DatabaseError> {
+        let name = D::text(name);
+        let new = D::text(new);
+        let sql = match old {
+            Some(old) => {
+                format!("update warren_state set value = {new} where name = {name} and value = {}", D::text(old))
+            }
+            None => format!("insert into warren_state values ({name}, {new})"),
+        };
+        match self.run(sql).await {
+            Ok(answer) => Ok(answer.changed == 1),
+            Err(error) => match error.downcast_ref() {
+                Some(sqlx::Error::Database(cause)) if cause.is_unique_violation() => Ok(false),
+                _ => Err(error),
+            },
+        }
+    }
+
+    // The outbox calls the remaining methods only through an application's store that wraps this one.
+
+    async fn committed(&self, numbers: &[i64], most: i64) -> Result<Vec<Row>, DatabaseError> {
+        let rows = read(self, numbers, IS_UNTRIED, most).await?;
+        unversioned(self, rows).await
+    }
+
+    async fn committed_in(&self, outbox: &str, numbers: &[i64], limit: i64) -> Result<Vec<Row>, DatabaseError> {
+        select_unversioned(self, Selection { outbox, wanted: Wanted::Untried(numbers), skips_groups: false, limit })
+            .await
+    }
+
+    async fn committed_without_group(
+        &self,
+        outbox: &str,
+        numbers: &[i64],
+        limit: i64,
+    ) -> Result<Vec<Row>, DatabaseError> {
+        select_unversioned(self, Selection { outbox, wanted: Wanted::Untried(numbers), skips_groups: true, limit })
+            .await
+    }
+
+    async fn due(&self, outbox: &str, now: i64, limit: i64) -> Result<Vec<Row>, DatabaseError> {
+        let wanted = Wanted::Due { now, after: None, in_flight: &[], stalled: &[] };
+        select_unversioned(self, Selection { outbox, wanted, skips_groups: false, limit }).await
+    }
+
+    async fn due_without_group(&self, outbox: &str, now: i64, limit: i64) -> Result<Vec<Row>, DatabaseError> {
+        let wanted = Wanted::Due { now, after: None, in_flight: &[], stalled: &[] };
+        select_unversioned(self, Selection { outbox, wanted, skips_groups: true, limit }).await
+    }
+
+    async fn load(&self, numbers: &[i64]) -> Result<Vec<Row>, DatabaseError> {
+        let rows = read(self, numbers, "true", i64::MAX).await?;
+        unversioned(self, rows).await
+    }
+
+    async fn settle(&self, confirmed: &[i64], failed: &[Failed]) -> Result<(), DatabaseError> {
+        let outcome = |number, failed| Outcome { id: RowId { number, version: None }, failed };
+        let mut outcomes = Vec::from_iter(confirmed.iter().map(|number| outcome(*number, None)));
+        outcomes.extend(failed.iter().map(|failed| outcome(failed.number, Some(failed.clone()))));
+        self.record_outcomes(&outcomes).await
+    }
+
+    async fn oldest(&self, outbox: &str) -> Result<Option<Row>, DatabaseError> {
+        Ok(self.summary(outbox, false).await?.oldest)
+    }
+
+    async fn blocked_groups(&self, outbox: &str) -> Result<i64, DatabaseError> {
+        Ok(self.summary(outbox, true).await?.blocked_groups)
+    }
+}

@@ -52,7 +52,7 @@ func packOnce(transaction *sql.Tx, message amqp.Delivery) error {
 	fingerprint := sha256.Sum256(message.Body)
 	recorded, err := transaction.Exec(`
 		insert into warren_inbox (consumer, message_id, fingerprint, received)
-		values ('packing', $1, $2, $3) on conflict do nothing`, message.MessageId, fingerprint[:], time.Now().UnixMilli())
+		values ('packing', nullif($1, ''), $2, $3) on conflict do nothing`, message.MessageId, fingerprint[:], time.Now().UnixMilli())
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ async function pack() {
     await inTransaction(async (database) => {
       const recorded = await database.query(
         `insert into warren_inbox (consumer, message_id, fingerprint, received)
-         values ('packing', $1, $2, $3) on conflict do nothing`,
+         values ('packing', nullif($1, ''), $2, $3) on conflict do nothing`,
         [message.properties.messageId, createHash("sha256").update(message.content).digest(), Date.now()],
       );
       // A duplicate inserts no row.

@@ -34,7 +34,7 @@ def pack(database: psycopg.Connection) -> None:
         with database.transaction():
             recorded = database.execute(
                 "insert into warren_inbox (consumer, message_id, fingerprint, received)"
-                " values ('packing', %s, %s, %s) on conflict do nothing",
+                " values ('packing', nullif(%s, ''), %s, %s) on conflict do nothing",
                 [properties.message_id, hashlib.sha256(body).digest(), int(time.time() * 1000)],
             )
             # A duplicate inserts no row.

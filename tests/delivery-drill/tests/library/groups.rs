@@ -76,6 +76,7 @@ async fn a_batch_is_limited_in_bytes() {
 async fn unsupported_messages_fail_permanently() {
     let (_cluster, broker) = broker(&["groups.never"]).await;
     let message = || Message::to_queue("groups.never");
+    assert!(Broker::recording().send(message().header("context", "h".repeat(150_000))).await.is_err());
     for message in [message().header("context", "h".repeat(150_000)), message().delayed_by(Duration::from_secs(60))] {
         let sent = broker.send(message).await;
         assert!(matches!(sent, Err(SendError::NotAllowed(_))), "{sent:?}");

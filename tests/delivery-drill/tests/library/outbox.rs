@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use warren_client::inbox::Inbox;
-use warren_client::outbox::{Outbox, Retries, Row, Status, Store};
-use warren_client::{Backoff, Broker, Message, Sqlite, Topology};
+use warren_client::outbox::{Outbox, Retries, Row, Status, Store, UnsafeSetup};
+use warren_client::{Backoff, Broker, Message, Sqlite, Topology, prepared};
 use warren_delivery_drill::process::Process;
 
 use crate::support::{Received, broker, deliveries, eventually};
@@ -82,6 +82,32 @@ async fn the_tables_of_an_earlier_release_still_work() {
     let known = Received::from(&broker, "released.again").next().await;
     let inbox = Inbox::open(database.clone(), "packing").await.unwrap();
     assert!(!inbox.admit(&mut database.pool().begin().await.unwrap(), &known).await.unwrap());
+}
+
+#[tokio::test]
+async fn an_empty_name_is_refused() {
+    let (_directory, database) = database().await;
+    assert!(Outbox::open(Broker::recording(), database, "").await.unwrap_err().is::<UnsafeSetup>());
+}
+
+#[tokio::test]
+async fn a_copy_of_a_database_has_its_own_id_and_the_committed_attempts() {
+    use prepared::Store as _;
+
+    let (directory, original) = database().await;
+    let id = original.identify().await.unwrap();
+    let mut transaction = original.pool().begin().await.unwrap();
+    original.record(&mut transaction, "committed", 1).await.unwrap();
+    transaction.commit().await.unwrap();
+    assert!(!original.has_committed("rolled back", 1).await.unwrap());
+    let file = directory.path().join("copy.db");
+    sqlx::query("vacuum into $1").bind(file.to_str()).execute(original.pool()).await.unwrap();
+
+    let copy = Sqlite::open(file).await.unwrap();
+    assert_ne!(copy.identify().await.unwrap(), id);
+    assert_eq!(original.identify().await.unwrap(), id);
+    assert!(copy.has_record("committed").await.unwrap());
+    assert!(!copy.has_record("rolled back").await.unwrap());
 }
 
 #[tokio::test]
