@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator
 
 import pika
-
 from tests.archive import backlogs
 from tests.archive.load import MB
 from tests.support.cluster import TIMEOUT, Node

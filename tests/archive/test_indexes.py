@@ -3,7 +3,6 @@
 import unittest
 
 import pika
-
 from tests.archive import backlogs
 from tests.archive.backlogs import ALL, COUNT, OBJECT_SIZE, SIZE
 from tests.archive.s3 import S3

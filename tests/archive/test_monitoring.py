@@ -7,7 +7,6 @@ import subprocess
 import unittest
 
 import pika
-
 from tests.archive.s3 import S3, SECRET_KEY
 from tests.support.cluster import WARREN, Cluster, Node, eventually, response_to
 
