@@ -236,7 +236,7 @@ class Restores(unittest.TestCase):
         [key] = [key for key, size in s3.objects("proof/").items() if "/entries/" in key and size > 10_000]
         contents = s3.get(key)
         s3.delete(key)
-        eventually("failed", lambda: "warren_archive_proof_failed 1" in node.text("/metrics"), interval=0.2)
+        eventually("failed", lambda: "warren_archive_proof_failed 1" in node.text("/metrics").splitlines(), interval=0.2)
         self.assertRegex(node.warren("status"), "restore proof: failed .* queue 'first'")
         s3.put(key, contents)
         eventually("passed", lambda: "1 of 1 queues verified" in node.warren("status"), interval=0.2)
