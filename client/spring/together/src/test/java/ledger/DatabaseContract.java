@@ -12,6 +12,7 @@ import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.sql.Statement;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -475,6 +476,62 @@ abstract class DatabaseContract {
         .containsExactly("first", "second", "third");
   }
 
+  /** Inserts a row as another language would. */
+  void insert(String queue, String group, String properties) {
+    jdbc.update(
+        "insert into warren_outbox (outbox, exchange, routing_key, message_group, properties, body,"
+            + " next_attempt) values ('ledger', '', ?, ?, ?, '', 0)",
+        queue,
+        group,
+        properties);
+  }
+
+  @Test
+  void rowsWithoutIdsAreSettledSeparately() {
+    String routed = application.newQueue();
+    transaction("jdbc")
+        .executeWithoutResult(
+            it -> {
+              insert(routed, null, "{\"content_encoding\": \"gzip\"}");
+              insert("no such queue", null, "{}");
+            });
+    assertThat(application.receive(routed).getMessageProperties().getContentEncoding())
+        .isEqualTo("gzip");
+    until(() -> application.count("warren_outbox where status = 0") == 0);
+    List<Outbox.Entry> left = outbox.list(Outbox.Status.UNROUTABLE, 2);
+    assertThat(left).extracting(Outbox.Entry::routingKey).containsExactly("no such queue");
+    assertThat(outbox.discard(left.get(0).number())).isTrue();
+  }
+
+  @Test
+  void aLockedRowBlocksOnlyItsGroup() throws SQLException {
+    String ordered = application.newQueue();
+    SmartLifecycle relay = application.context.getBean("outboxRelay", SmartLifecycle.class);
+    relay.stop();
+    try (Connection operator = application.bean(DataSource.class).getConnection();
+        Statement statement = operator.createStatement()) {
+      saveInGroup(ordered, "locked", "first");
+      long number =
+          application
+              .database
+              .sql("select max(number) from warren_outbox")
+              .query(Long.class)
+              .single();
+      saveInGroup(ordered, "locked", "second");
+      operator.setAutoCommit(false);
+      statement.execute("update warren_outbox set attempts = 7 where number = " + number);
+      relay.start();
+      for (String id : List.of("beside", "later")) {
+        saveInGroup(ordered, "free", id);
+        assertThat(application.receiveUntil(ordered, id)).doesNotContain("first", "second");
+      }
+      operator.rollback();
+    } finally {
+      relay.start();
+    }
+    assertThat(application.receiveUntil(ordered, "second")).containsSubsequence("first", "second");
+  }
+
   @Test
   void aStuckMessageBlocksOnlyItsGroup() {
     String ordered = application.newQueue();
@@ -572,6 +629,23 @@ abstract class DatabaseContract {
                     assertThat(ids)
                         .allMatch(id -> inbox.admit(consumer, Application.message(id)) == isNew));
       }
+    }
+  }
+
+  @Test
+  void theRelayDeletesExpiredIds() {
+    String url = server().create("expiring");
+    DataSource source = new DriverManagerDataSource(url);
+    new ResourceDatabasePopulator(new FileSystemResource("../../schema/" + script()))
+        .execute(source);
+    new JdbcTemplate(source)
+        .update(
+            "insert into warren_inbox values ('a', 'old', '', 0), ('a', 'kept', '', ?),"
+                + " ('warren.prepared', 'kept', '', 0), ('é', 'old', '', 0)",
+            System.currentTimeMillis());
+    try (Application cleaning = new Application(url, List.of(), "warren.inbox.retention=1d")) {
+      until(() -> cleaning.count("warren_inbox where message_id = 'old'") == 0);
+      assertThat(cleaning.count("warren_inbox")).isEqualTo(2);
     }
   }
 

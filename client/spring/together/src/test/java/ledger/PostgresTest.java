@@ -1,12 +1,18 @@
 package ledger;
 
 import static ledger.Application.newId;
+import static ledger.Application.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import java.time.Duration;
+import java.util.List;
+import org.awaitility.Awaitility;
 import org.junit.jupiter.api.Test;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.simple.JdbcClient;
 import servers.Servers;
+import warren.spring.Outbox;
 import warren.support.DatabaseServer;
 
 /** The starter with PostgreSQL. */
@@ -60,5 +66,77 @@ class PostgresTest extends DatabaseContract {
     application.publish(queue + ".jdbc", id);
     application.receiveUntil(queue + ".jdbc.parked", id);
     assertThat(effects(id)).isZero();
+  }
+
+  @Test
+  void theStartupUpgradesTheTriggerAndRejectsUnsafeSetups() {
+    String url = server().create("checked");
+    JdbcClient database;
+    try (Application first = new Application(url, List.of())) {
+      database = first.database;
+    }
+    database
+        .sql(
+            "create or replace function warren_outbox_renumber() returns trigger"
+                + " language plpgsql as 'begin return null; end'")
+        .update();
+    database.sql("alter table warren_outbox alter properties type jsonb using '{}'").update();
+    assertThatThrownBy(() -> new Application(url, List.of()).close())
+        .rootCause()
+        .hasMessageContaining("alter properties type text");
+    assertThat(
+            database
+                .sql("select prosrc from pg_proc where proname = 'warren_outbox_renumber'")
+                .query(String.class)
+                .single())
+        .contains("new.number");
+    assertThatThrownBy(() -> new Application(url, List.of(), "warren.outbox.name=").close())
+        .rootCause()
+        .hasMessageContaining("name is empty");
+  }
+
+  @Test
+  void theRelayLeavesAReadOnlyServer() {
+    try (Application demoted = new Application(server().create("demoted"), List.of())) {
+      Outbox own = demoted.bean(Outbox.class);
+      String name = demoted.newQueue();
+      application
+          .database
+          .sql("alter database demoted set default_transaction_read_only = on")
+          .update();
+      application.count(
+          "(select pg_terminate_backend(pid) from pg_stat_activity where datname = 'demoted') ended");
+      Awaitility.await()
+          .atMost(Application.TIMEOUT)
+          .ignoreExceptions()
+          .until(() -> own.health().problem().isPresent());
+      // Only new connections are writable.
+      application.database.sql("alter database demoted reset all").update();
+      demoted
+          .database
+          .sql(
+              "insert into warren_outbox (outbox, exchange, routing_key, properties, body,"
+                  + " next_attempt) values ('ledger', '', ?, '{}', '', 0)")
+          .param(name)
+          .update();
+      demoted.receive(name);
+    }
+  }
+
+  @Test
+  void healthCountsALimitedNumberOfRowsWhateverTheyHold() {
+    application
+        .database
+        .sql(
+            "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt)"
+                + " select 'ledger', '', 'backlog', 'null', '', 1e15 from generate_series(1, 10100)")
+        .update();
+    try {
+      assertThat(outbox.health().counts()).containsEntry(Outbox.Status.SENDING, 10_000L);
+      assertThat(outbox.health().areCountsCapped()).isTrue();
+      until(() -> outbox.health().oldestAge().compareTo(Duration.ofMillis(200)) > 0);
+    } finally {
+      application.database.sql("delete from warren_outbox where routing_key = 'backlog'").update();
+    }
   }
 }

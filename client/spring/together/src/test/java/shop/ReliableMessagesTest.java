@@ -324,6 +324,14 @@ class ReliableMessagesTest {
       await().atMost(LONG).until(() -> packed("while a node is down") == 1);
       // On a busy machine, the first attempt can time out before the other message has arrived.
       assertThat(List.of("first", "second", "third")).anyMatch(this::overtakesAFirstAttempt);
+      // The relay, with more rows for that queue than it may have in flight.
+      String insert =
+          "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt)"
+              + " select 'shop', '', ?, ?, '\"behind\"', 0 from generate_series(1, ?)";
+      database.sql(insert).params("strict", "{\"message_id\":\"patient\"}", 6000).update();
+      database.sql(insert).params("orders", "{\"message_id\":\"behind\"}", 1).update();
+      await().atMost(LONG).until(() -> packed("behind") == 1);
+      database.sql("delete from warren_outbox where body = '\"behind\"'").update();
     } finally {
       cluster.up();
     }

@@ -2,7 +2,8 @@ package warren.spring;
 
 import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
-import java.util.Collections;
+import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
@@ -22,6 +23,11 @@ final class Database {
 
   /** The maximum number of rows that one statement addresses by primary key. */
   static final int KEYS_PER_STATEMENT = 200;
+
+  /** A PostgreSQL expression that makes the current transaction's commit wait for the disk. */
+  static final String SYNCHRONOUS_COMMIT =
+      "set_config('synchronous_commit',"
+          + " replace(current_setting('synchronous_commit'), 'off', 'local'), true)";
 
   /** The size of MySQL's key columns in bytes. */
   private static final int MYSQL_KEY = 255;
@@ -44,12 +50,38 @@ final class Database {
         new TransactionTemplate(manager instanceof JtaTransactionManager ? manager : local);
   }
 
+  /** The same database through a {@link BoundedDataSource}. With JTA, the pool's settings apply. */
+  Database bounded(BoundedDataSource.Server server) {
+    if (transactions.getTransactionManager() instanceof JtaTransactionManager) {
+      return this;
+    }
+    Database bounded = new Database(new BoundedDataSource(template.getDataSource(), server), null);
+    bounded.template.setQueryTimeout((int) BoundedDataSource.STATEMENT_TIMEOUT.toSeconds());
+    return bounded;
+  }
+
+  private boolean isBounded() {
+    return template.getDataSource() instanceof BoundedDataSource;
+  }
+
   JdbcClient.StatementSpec sql(String sql) {
     return client.sql(sql);
   }
 
   <T> T withConnection(ConnectionCallback<T> work) {
     return template.execute(work);
+  }
+
+  /** Runs slow statements. A bounded connection may be silent for the given time. */
+  <T> T withoutStatementTimeout(Duration networkTimeout, ConnectionCallback<T> work) {
+    ConnectionCallback<T> slow =
+        connection -> {
+          if (isBounded()) {
+            BoundedDataSource.replaceNetworkTimeout(connection, networkTimeout);
+          }
+          return work.doInConnection(connection);
+        };
+    return new JdbcTemplate(template.getDataSource()).execute(slow);
   }
 
   String product() {
@@ -61,7 +93,7 @@ final class Database {
     if (dialect == null) {
       Dialect detected = Dialect.of(product());
       if (detected == Dialect.MYSQL) {
-        Tables.verifyMySql(this);
+        SetupCheck.verifyMySql(this);
       }
       dialect = detected;
     }
@@ -74,11 +106,14 @@ final class Database {
 
   /** False for a read replica. */
   boolean isWritable() {
-    return switch (dialect()) {
-      case POSTGRES -> !sql("select pg_is_in_recovery()").query(Boolean.class).single();
-      case MYSQL -> sql("select @@read_only in ('0', 'OFF')").query(Boolean.class).single();
-      case SQLITE, OTHER -> true;
-    };
+    return sql(dialect().writableQuery()).query(Integer.class).single() == 1;
+  }
+
+  /** Makes the current transaction durable in spite of PostgreSQL's {@code synchronous_commit}. */
+  void commitSynchronously() {
+    if (dialect() == Dialect.POSTGRES) {
+      template.execute("select " + SYNCHRONOUS_COMMIT);
+    }
   }
 
   /** A value in {@code warren_state}, which the processes of this database share. */
@@ -100,7 +135,7 @@ final class Database {
                 .params(name, value)
             : sql("update warren_state set value = ? where name = ? and value = ?")
                 .params(value, name, old);
-    return write(change::update) == 1;
+    return update(change) == 1;
   }
 
   /** A name or message ID as a parameter for a key column. */
@@ -118,16 +153,20 @@ final class Database {
   }
 
   /**
-   * A MySQL statement that deletes the rows whose key column equals one of so many parameters.
+   * A MySQL table expression for the rows {@code t} whose key column equals one of the SQL values.
    * Callers can append conditions with {@code and}.
    *
    * <p>With {@code in (…)}, the optimizer scans a small table in spite of index hints, and so waits
    * for open transactions. The join forces a lookup per key.
    */
-  static String deleteByKey(String table, String column, int keys) {
-    return "delete t from (%s) as k straight_join %s as t force index (primary) on t.%s = k.id"
-        .formatted(
-            String.join(" union all ", Collections.nCopies(keys, "select ? as id")), table, column);
+  static String joinByKey(String table, String column, List<String> keys) {
+    return "(select %s as id) as k straight_join %s as t force index (primary) on t.%s = k.id"
+        .formatted(String.join(" as id union all select ", keys), table, column);
+  }
+
+  /** Like {@link #write}, for one statement. Returns the number of affected rows. */
+  int update(JdbcClient.StatementSpec statement) {
+    return isBounded() ? statement.update() : write(statement::update);
   }
 
   /** Writes in the caller's transaction or in a new one. The pool may have auto-commit off. */

@@ -18,4 +18,13 @@ enum Dialect {
       default -> OTHER;
     };
   }
+
+  /** A query that returns 0 on a read-only server, and otherwise 1. */
+  String writableQuery() {
+    return switch (this) {
+      case POSTGRES -> "select (current_setting('transaction_read_only') = 'off')::int";
+      case MYSQL -> "select @@read_only in ('0', 'OFF')";
+      case SQLITE, OTHER -> "select 1";
+    };
+  }
 }

@@ -4,6 +4,7 @@ import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import org.springframework.amqp.core.Message;
@@ -15,6 +16,9 @@ import org.springframework.jdbc.core.simple.JdbcClient;
  * listeners; use it yourself where there is no listener method.
  */
 public final class Inbox {
+
+  /** The number of IDs that one statement deletes, so that it ends within its timeout. */
+  private static final int FORGET_BATCH = 5000;
 
   private final Database database;
 
@@ -71,7 +75,8 @@ public final class Inbox {
 
   /**
    * Checks the result of an optimistic update of the form {@code … where id = ? and version = ?}.
-   * In a listener, the exception rolls the transaction back, and the message is tried again.
+   * In a listener, the exception rolls the transaction back, and the message is retried and then
+   * parked.
    *
    * @param rows the number of affected rows
    * @throws OptimisticLockingFailureException if there are none
@@ -91,11 +96,19 @@ public final class Inbox {
     if (database.isMySql()) {
       return forgetByKey(database.key(consumer), before);
     }
-    return database.write(
+    JdbcClient.StatementSpec delete =
         database
-                .sql("delete from warren_inbox where consumer = ? and received < ?")
-                .params(consumer, before)
-            ::update);
+            .sql(
+                "delete from warren_inbox where consumer = ? and message_id in (select message_id"
+                    + " from warren_inbox where consumer = ? and received < ? limit ?)")
+            .params(consumer, consumer, before, FORGET_BATCH);
+    int forgotten = 0;
+    int deleted;
+    do {
+      deleted = database.update(delete);
+      forgotten += deleted;
+    } while (deleted > 0);
+    return forgotten;
   }
 
   /** A range delete in MySQL would lock gaps, and block the consumers until it has finished. */
@@ -112,13 +125,16 @@ public final class Inbox {
       if (ids.isEmpty()) {
         return forgotten;
       }
-      String byKey = Database.deleteByKey("warren_inbox", "message_id", ids.size());
+      String byKey =
+          "delete t from "
+              + Database.joinByKey(
+                  "warren_inbox", "message_id", Collections.nCopies(ids.size(), "?"));
       JdbcClient.StatementSpec delete =
           database
               .sql(byKey + " and consumer = ? and received < ?")
               .params(ids)
               .params(consumer, before);
-      int deleted = database.write(delete::update);
+      int deleted = database.update(delete);
       if (deleted == 0) {
         // Another process is deleting the same rows, and the caller's snapshot may never show it.
         return forgotten;

@@ -9,6 +9,7 @@ import org.springframework.amqp.AmqpConnectException;
 import org.springframework.amqp.AmqpIOException;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.dao.QueryTimeoutException;
 import org.springframework.dao.RecoverableDataAccessException;
 import org.springframework.dao.TransientDataAccessException;
@@ -56,6 +57,10 @@ final class Outage {
     }
     // It may be this message that takes so long.
     if (any(causes, QueryTimeoutException.class)) {
+      return false;
+    }
+    // The message may carry a stale version, which no redelivery can fix.
+    if (any(causes, OptimisticLockingFailureException.class) && !any(causes, SQLException.class)) {
       return false;
     }
     if (causes.stream().anyMatch(Outage::isOutage)) {

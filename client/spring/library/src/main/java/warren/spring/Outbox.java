@@ -56,7 +56,7 @@ public final class Outbox {
   /**
    * Whether messages are being sent.
    *
-   * @param counts the number of messages with each status
+   * @param counts the number of messages with each status; see {@link #areCountsCapped}
    * @param oldestAge the age of the oldest unsent message; zero if there is none
    * @param blockedGroups the number of groups that wait behind a message that has failed
    * @param problem what is wrong, if a message is unroutable, was given up, or has waited too long
@@ -64,12 +64,20 @@ public final class Outbox {
   public record Health(
       Map<Status, Long> counts, Duration oldestAge, long blockedGroups, Optional<String> problem) {
 
+    /** A health check stops counting here, so that its cost does not grow with the backlog. */
+    static final int MAX_COUNT = 10_000;
+
     static final Health EMPTY =
         new Health(
             new EnumMap<>(Map.of(Status.SENDING, 0L, Status.UNROUTABLE, 0L, Status.GIVEN_UP, 0L)),
             Duration.ZERO,
             0,
             Optional.empty());
+
+    /** Whether the counts are only lower bounds, as they are from 10,000 messages. */
+    public boolean areCountsCapped() {
+      return counts.values().stream().mapToLong(Long::longValue).sum() >= MAX_COUNT;
+    }
 
     Health plus(Health other) {
       return new Health(
@@ -108,7 +116,7 @@ public final class Outbox {
   /** How many messages have each status. */
   public Map<Status, Long> count() {
     return databases.stream()
-        .map(database -> database.table.count())
+        .map(database -> database.table().count())
         .reduce(sum(Health.EMPTY.counts(), Map.of()), Outbox::sum);
   }
 
@@ -129,7 +137,8 @@ public final class Outbox {
   public List<Entry> list(Status status, int most) {
     return databases.stream()
         .flatMap(
-            database -> database.table.list(status, most).stream().map(row -> entry(database, row)))
+            database ->
+                database.table().list(status, most).stream().map(row -> entry(database, row)))
         .limit(most)
         .toList();
   }
@@ -157,7 +166,7 @@ public final class Outbox {
    * Returns how many there are.
    */
   public int redrive(Status status) {
-    return databases.stream().mapToInt(database -> database.table.redrive(status)).sum();
+    return databases.stream().mapToInt(database -> database.table().redrive(status)).sum();
   }
 
   /**
@@ -178,6 +187,6 @@ public final class Outbox {
       throw new IllegalStateException(
           "several databases may have the row " + number + ": delete it with SQL");
     }
-    return !owners.isEmpty() && owners.get(0).table.discard(number - firstNumber(owners.get(0)));
+    return !owners.isEmpty() && owners.get(0).table().discard(number - firstNumber(owners.get(0)));
   }
 }

@@ -4,28 +4,30 @@ import java.sql.Connection;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
-import java.util.UUID;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import warren.spring.Outbox.Status;
 
 /** The part of an outbox that is in one database: its table, its workers and its health. */
 final class OutboxDatabase {
 
-  /** The name of the database's random id in {@code warren_state}. */
-  static final String ID = "database";
-
   /** The database and schema of the table in PostgreSQL. */
   static final String POSTGRES_LOCATION =
       "(select current_database() || '.' || relnamespace::regnamespace from pg_class where oid = 'warren_outbox'::regclass)";
+
+  private static final String NO_ELECTION = "cannot elect a relay";
 
   private static final Logger log = LoggerFactory.getLogger(OutboxDatabase.class);
 
   /** The lookup key of a routed DataSource; empty for the default. */
   final String name;
 
-  final Database sql;
-  final OutboxTable table;
+  /** The database for the workers. It fails on a read-only server. */
+  final Database primary;
+
+  final OutboxTable primaryTable;
+  final RowChanges changes;
   final LastError lastError = new LastError();
   final OutboxDelivery delivery;
   final RelayElection election;
@@ -33,39 +35,50 @@ final class OutboxDatabase {
   final OutboxGroups groups;
   final OutboxRelay relay;
 
+  private final Database application;
+  private final Database bounded;
+  private final RowAges ages = new RowAges();
   private final Settings settings;
   private volatile Tables.Schema schema;
   private volatile String location;
   private volatile String id;
 
-  /** The number of the oldest row, and when it became that. */
-  private long oldest = -1;
-
-  private long oldestSince;
-
   /** What all databases of an outbox share. */
   record Settings(
       String outbox,
       WarrenProperties properties,
+      InboxProperties inbox,
       MessageSender sender,
       BrokerLeases leases,
       Json json) {}
 
-  OutboxDatabase(String name, Database sql, Settings settings) {
+  OutboxDatabase(String name, Database application, Settings settings) {
     this.name = name;
-    this.sql = sql;
+    this.application = application;
+    bounded = application.bounded(BoundedDataSource.Server.ANY);
+    primary = application.bounded(BoundedDataSource.Server.PRIMARY);
     this.settings = settings;
     WarrenProperties.Outbox retries = settings.properties().outbox();
     Backoff backoff = new Backoff(retries.firstBackoff(), retries.longestBackoff());
     Duration timeout = settings.properties().sendTimeout();
-    table = new OutboxTable(sql, settings.outbox());
+    primaryTable = new OutboxTable(primary, settings.outbox());
+    changes = new RowChanges(primary);
     delivery =
         new OutboxDelivery(
-            table, settings.sender(), settings.json(), retries.attempts(), backoff, lastError);
+            changes, settings.sender(), settings.json(), retries.attempts(), backoff, lastError);
     election = new RelayElection(this, settings.leases(), settings.outbox());
     express = new OutboxExpress(this);
     groups = new OutboxGroups(this, timeout);
     relay = new OutboxRelay(this, timeout);
+  }
+
+  /** The database for any thread: in the caller's transaction, or else with timeouts. */
+  Database sql() {
+    return TransactionSynchronizationManager.isSynchronizationActive() ? application : bounded;
+  }
+
+  OutboxTable table() {
+    return new OutboxTable(sql(), settings.outbox());
   }
 
   /** Creates the tables on first use, if the application wants that. */
@@ -75,11 +88,13 @@ final class OutboxDatabase {
       return known;
     }
     if (settings.properties().initializeSchema()) {
-      Tables.create(sql);
+      // In PostgreSQL, a failed upgrade would abort the caller's transaction.
+      Tables.create(Dialect.of(sql().product()) == Dialect.POSTGRES ? bounded : sql());
     }
-    Tables.Schema found = Tables.read(sql);
+    Tables.Schema found = Tables.read(sql());
     // The application's own migration may still create them.
     if (found.hasTables()) {
+      SetupCheck.verify(sql());
       schema = found;
       if (!found.isCurrent()) {
         log.warn("the outbox's tables are from before 0.5.0, so groups are not kept in order");
@@ -93,7 +108,7 @@ final class OutboxDatabase {
    * the groups of others.
    */
   boolean isUpgraded() {
-    Tables.Schema found = Tables.read(sql);
+    Tables.Schema found = Tables.read(sql());
     if (found.isCurrent()) {
       schema = found;
     }
@@ -113,15 +128,12 @@ final class OutboxDatabase {
   /** Finds the table's location, and gives the database an id. Needs a thread without a tenant. */
   void identify() {
     if (hasGroups()) {
-      if (sql.state(ID).isEmpty()) {
-        sql.replaceState(ID, null, UUID.randomUUID().toString());
-      }
-      id = sql.state(ID).orElse(null);
+      id = DatabaseId.readOrAssign(sql()).orElse(null);
     }
     location =
-        switch (sql.dialect()) {
-          case POSTGRES -> sql.sql("select " + POSTGRES_LOCATION).query(String.class).single();
-          case MYSQL -> sql.withConnection(Connection::getCatalog);
+        switch (sql().dialect()) {
+          case POSTGRES -> sql().sql("select " + POSTGRES_LOCATION).query(String.class).single();
+          case MYSQL -> sql().withConnection(Connection::getCatalog);
           case SQLITE, OTHER -> "";
         };
   }
@@ -136,14 +148,20 @@ final class OutboxDatabase {
   }
 
   Outbox.Health health(Duration maxAge) {
-    Map<Status, Long> counts = table.count();
-    OutboxRow row = table.oldest().orElse(null);
+    OutboxTable.Sample sample = table().sample(hasGroups());
+    Map<Status, Long> counts = sample.counts();
+    OutboxRow row = table().oldest(sample).orElse(null);
     if (row == null) {
-      return new Outbox.Health(counts, Duration.ZERO, 0, Optional.empty());
+      ages.clear();
+      Optional<String> error =
+          election.isBroken()
+              ? lastError.get().or(() -> Optional.of(NO_ELECTION))
+              : Optional.empty();
+      return new Outbox.Health(counts, Duration.ZERO, 0, error.map(this::named));
     }
-    Duration age = age(row);
-    long blocked = hasGroups() ? table.blockedGroups() : 0;
-    StringBuilder problem = new StringBuilder();
+    Duration age = age(row, sample.highest());
+    long blocked = sample.blockedGroups();
+    StringBuilder problem = new StringBuilder(election.isBroken() ? NO_ELECTION + "; " : "");
     counts.forEach(
         (status, count) -> {
           if (status != Status.SENDING && count > 0) {
@@ -170,14 +188,10 @@ final class OutboxDatabase {
   }
 
   /** By the row's timestamp. Without one, or with one from a clock that is ahead, a lower bound. */
-  private synchronized Duration age(OutboxRow row) {
-    if (oldest != row.number()) {
-      oldest = row.number();
-      oldestSince = System.nanoTime();
-    }
-    long millis = Duration.ofNanos(System.nanoTime() - oldestSince).toMillis();
+  private Duration age(OutboxRow row, long newest) {
+    long millis = ages.observe(row.number(), newest).toMillis();
     if (property(row, StoredProperties.TIMESTAMP) instanceof Number seconds) {
-      millis = Math.max(millis, System.currentTimeMillis() - 1000 * seconds.longValue());
+      millis = Math.max(millis, (long) (System.currentTimeMillis() - 1000 * seconds.doubleValue()));
     }
     return Duration.ofMillis(millis);
   }
@@ -185,7 +199,8 @@ final class OutboxDatabase {
   /** A property of a row; null if it is missing or the row is unreadable. */
   Object property(OutboxRow row, String property) {
     try {
-      return settings.json().read(row.properties()).get(property);
+      Map<String, Object> properties = settings.json().read(row.properties());
+      return properties == null ? null : properties.get(property);
     } catch (IllegalArgumentException e) {
       return null;
     }

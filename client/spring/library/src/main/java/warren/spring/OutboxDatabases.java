@@ -8,6 +8,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import javax.sql.DataSource;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.util.ReflectionUtils;
@@ -47,8 +48,19 @@ final class OutboxDatabases {
     OutboxDatabase only = new OutboxDatabase("", application, settings);
     if (settings.properties().initializeSchema()) {
       only.identify();
+    } else {
+      verifyIfReachable(only);
     }
+    only.election.expectPrimary();
     add(source, only);
+  }
+
+  private static void verifyIfReachable(OutboxDatabase database) {
+    try {
+      database.schema();
+    } catch (DataAccessException e) {
+      database.lastError.set("cannot check the tables yet", e);
+    }
   }
 
   List<OutboxDatabase> all() {
@@ -115,6 +127,9 @@ final class OutboxDatabases {
     expresses.add(database.express);
     // The lease is released last, or the next relay would resend the messages in flight.
     List.of(database.relay, database.groups, database.election).forEach(relays::add);
+    if (settings.inbox().retention() != null) {
+      relays.add(new InboxCleaner(database, settings.inbox().retention()));
+    }
   }
 
   private static AbstractRoutingDataSource router(DataSource source) {

@@ -2,8 +2,10 @@ package warren.spring;
 
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Function;
@@ -16,6 +18,8 @@ import org.springframework.transaction.TransactionException;
 import warren.spring.MessageSender.Parcel;
 import warren.spring.NotSentException.Reason;
 import warren.spring.Outbox.Status;
+import warren.spring.OutboxRow.Destination;
+import warren.spring.OutboxRow.Identity;
 
 /** Sends rows of the outbox and notes in its table what became of them. */
 final class OutboxDelivery {
@@ -23,9 +27,15 @@ final class OutboxDelivery {
   /** How long {@link #settle} waits: a queue that does not confirm holds up others so long. */
   private static final Duration SETTLE_WAIT = Duration.ofMillis(100);
 
+  /** A message that is unconfirmed for this long no longer delays the next batch. */
+  private static final Duration OVERDUE = Duration.ofSeconds(1);
+
+  /** The weight of overdue messages, about 100, at which their destination gets no more. */
+  private static final long MAX_OVERDUE = 300 << 10;
+
   private static final Logger log = LoggerFactory.getLogger(OutboxDelivery.class);
 
-  private final OutboxTable table;
+  private final RowChanges changes;
   private final MessageSender sender;
   private final Json json;
   private final int attempts;
@@ -34,35 +44,60 @@ final class OutboxDelivery {
   private final LongAdder failed = new LongAdder();
   private final AtomicBoolean isCutOff = new AtomicBoolean();
   private final LastError lastError;
+  private volatile long confirmedAt = System.nanoTime();
 
   OutboxDelivery(
-      OutboxTable table,
+      RowChanges changes,
       MessageSender sender,
       Json json,
       int attempts,
       Backoff backoff,
       LastError lastError) {
     this.lastError = lastError;
-    this.table = table;
+    this.changes = changes;
     this.sender = sender;
     this.json = json;
     this.attempts = attempts;
     this.backoff = backoff;
   }
 
-  /** A row whose message was handed to the broker. */
-  record UnderWay(OutboxRow row, Sending sending, boolean isAlone) {}
+  /** A row whose message was handed to the broker at a {@link System#nanoTime}. */
+  record UnderWay(OutboxRow row, Sending sending, boolean isAlone, long beganAt) {
+
+    UnderWay(OutboxRow row, Sending sending, boolean isAlone) {
+      this(row, sending, isAlone, System.nanoTime());
+    }
+
+    boolean isOverdue() {
+      return System.nanoTime() - beganAt > OVERDUE.toNanos();
+    }
+  }
+
+  /** Whether a worker with these messages in flight may read another batch. */
+  static boolean hasRoom(List<UnderWay> underWay) {
+    return underWay.stream().mapToLong(it -> it.row().weight()).sum() < OutboxRow.MAX_IN_FLIGHT;
+  }
+
+  /** The destinations to skip, so that an unavailable queue does not use up a worker's memory. */
+  static Set<Destination> stalled(List<UnderWay> underWay) {
+    Map<Destination, Long> weights = new HashMap<>();
+    underWay.stream()
+        .filter(UnderWay::isOverdue)
+        .forEach(it -> weights.merge(it.row().destination(), it.row().weight(), Long::sum));
+    weights.values().removeIf(weight -> weight < MAX_OVERDUE);
+    return weights.keySet();
+  }
 
   /** What became of rows. */
   static final class Results {
-    final List<Long> confirmed = new ArrayList<>();
-    final List<OutboxTable.Failed> failed = new ArrayList<>();
+    final List<Identity> confirmed = new ArrayList<>();
+    final List<RowChanges.Failed> failed = new ArrayList<>();
 
     /** The rows that are as they were, because no node could be reached. */
-    final List<Long> untried = new ArrayList<>();
+    final List<Identity> untried = new ArrayList<>();
   }
 
-  /** Whether the last send has failed because of an outage. Asking resets the answer. */
+  /** Whether the broker or the table was unreachable. Asking resets the answer. */
   boolean wasCutOff() {
     return isCutOff.getAndSet(false);
   }
@@ -103,8 +138,12 @@ final class OutboxDelivery {
         readable.add(row);
       } catch (IllegalArgumentException e) {
         results.failed.add(
-            new OutboxTable.Failed(
-                row.number(), row.attempts() + 1, Status.GIVEN_UP, Duration.ZERO, e.getMessage()));
+            new RowChanges.Failed(
+                row.identity(),
+                row.attempts() + 1,
+                Status.GIVEN_UP,
+                Duration.ZERO,
+                String.valueOf(e.getMessage())));
       }
     }
     List<Sending> begun = sender.begin(parcels, timeout);
@@ -122,7 +161,8 @@ final class OutboxDelivery {
    */
   boolean settle(List<UnderWay> underWay) throws InterruptedException {
     long moment = System.nanoTime() + SETTLE_WAIT.toNanos();
-    for (UnderWay one : underWay) {
+    List<UnderWay> recent = underWay.stream().filter(it -> !it.isOverdue()).toList();
+    for (UnderWay one : recent.isEmpty() ? underWay : recent) {
       one.sending().await(moment);
     }
     Results results = new Results();
@@ -145,16 +185,18 @@ final class OutboxDelivery {
         interrupted.add(one);
         continue;
       }
-      isCutOff.set(failure != null && failure.isOutage());
+      // If other messages were confirmed meanwhile, only this one's queue is unavailable.
+      isCutOff.set(failure != null && failure.isOutage() && confirmedAt - one.beganAt() < 0);
       if (failure == null) {
-        results.confirmed.add(one.row().number());
+        confirmedAt = System.nanoTime();
+        results.confirmed.add(one.row().identity());
       } else if (failure.reason() == Reason.NO_CONNECTION) {
         lastError.set("cannot reach the broker", failure);
-        results.untried.add(one.row().number());
+        results.untried.add(one.row().identity());
       } else if (failure.reason() == Reason.NOT_ALLOWED && !one.isAlone()) {
         suspects.add(one);
       } else {
-        results.failed.add(failure(one.row(), failure));
+        results.failed.add(failure(one, failure));
       }
     }
     underWay.clear();
@@ -180,25 +222,26 @@ final class OutboxDelivery {
         .toList();
   }
 
-  private OutboxTable.Failed failure(OutboxRow row, NotSentException why) {
-    if (why.isOutage()) {
-      // That a confirm is missing says nothing of the message.
-      return new OutboxTable.Failed(
-          row.number(), row.attempts(), Status.SENDING, backoff.after(1), why.getMessage());
+  private RowChanges.Failed failure(UnderWay one, NotSentException why) {
+    OutboxRow row = one.row();
+    if (why.isOutage() || (why.reason() == Reason.REFUSED && one.isOverdue())) {
+      // Outages are not attempts. A full queue refuses immediately, and an unavailable one late.
+      return new RowChanges.Failed(
+          row.identity(), row.attempts(), Status.SENDING, backoff.after(1), why.getMessage());
     }
     int made = row.attempts() + 1;
     Status status = Status.SENDING;
     if (made >= attempts) {
       status = why.reason() == Reason.UNROUTABLE ? Status.UNROUTABLE : Status.GIVEN_UP;
     }
-    return new OutboxTable.Failed(
-        row.number(), made, status, backoff.after(made), why.getMessage());
+    return new RowChanges.Failed(
+        row.identity(), made, status, backoff.after(made), why.getMessage());
   }
 
   /** Writes results to the table. Returns false if that fails. */
   boolean note(Results results) {
-    List<Long> arrived = results.confirmed;
-    List<OutboxTable.Failed> failures = results.failed;
+    List<Identity> arrived = results.confirmed;
+    List<RowChanges.Failed> failures = results.failed;
     if (arrived.isEmpty() && failures.isEmpty()) {
       return true;
     }
@@ -211,10 +254,11 @@ final class OutboxDelivery {
           failures.get(0).reason());
     }
     try {
-      table.settle(arrived, failures);
+      changes.settle(arrived, failures);
       return true;
     } catch (DataAccessException | TransactionException e) {
       lastError.set("cannot record what was sent, so it is sent again", e);
+      isCutOff.set(true);
       return false;
     }
   }

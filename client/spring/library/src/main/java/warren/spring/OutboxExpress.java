@@ -2,6 +2,7 @@ package warren.spring;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
@@ -39,11 +40,15 @@ final class OutboxExpress extends Worker {
   void work() throws InterruptedException {
     List<UnderWay> underWay = new ArrayList<>();
     while (!isStopped() || !committed.isEmpty() || !underWay.isEmpty()) {
-      if (underWay.stream().mapToLong(it -> it.row().weight()).sum() < OutboxRow.MAX_IN_FLIGHT) {
+      if (OutboxDelivery.hasRoom(underWay)) {
         List<Long> numbers = next(underWay.isEmpty() ? TICK_MILLIS : 0);
         if (!numbers.isEmpty()) {
-          List<OutboxRow> rows = database.table.committed(numbers, database.hasGroups());
-          underWay.addAll(database.delivery.begin(rows, OutboxTable.GRACE));
+          Set<OutboxRow.Destination> stalled = OutboxDelivery.stalled(underWay);
+          List<OutboxRow> rows =
+              database.primaryTable.committed(numbers, database.hasGroups()).stream()
+                  .filter(row -> !stalled.contains(row.destination()))
+                  .toList();
+          underWay.addAll(database.delivery.begin(database.changes.claim(rows), OutboxTable.GRACE));
         }
       }
       if (!underWay.isEmpty() && !database.delivery.settle(underWay)) {

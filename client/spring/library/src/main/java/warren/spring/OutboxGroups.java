@@ -58,6 +58,7 @@ final class OutboxGroups extends Worker {
     long pause = MIN_PAUSE;
     long sweptAt = System.nanoTime();
     while (!isStopped() || !runs.underWay.isEmpty()) {
+      reportProgress();
       if (runs.advance() || hasCommitted) {
         pause = MIN_PAUSE;
       }
@@ -99,8 +100,8 @@ final class OutboxGroups extends Worker {
 
     final List<UnderWay> underWay = new ArrayList<>();
 
-    /** The runs by the number of their row in flight, and those that have ended. */
-    private final Map<Long, Run> active = new HashMap<>();
+    /** The runs by their row in flight, and those that have ended. */
+    private final Map<OutboxRow.Identity, Run> active = new HashMap<>();
 
     private final List<Run> ended = new ArrayList<>();
 
@@ -131,7 +132,7 @@ final class OutboxGroups extends Worker {
         if (row == null) {
           ended.add(run);
         } else {
-          active.put(row.number(), run);
+          active.put(row.identity(), run);
           rows.add(row);
         }
       }
@@ -139,7 +140,7 @@ final class OutboxGroups extends Worker {
       for (UnderWay begun :
           database.delivery.begin(
               rows,
-              row -> database.table.groupName(active.get(row.number()).group),
+              row -> database.primaryTable.groupName(active.get(row.identity()).group),
               timeout,
               unreadable)) {
         begun.sending().whenAnswered(events::release);
@@ -149,8 +150,8 @@ final class OutboxGroups extends Worker {
     }
 
     private void fail(Results results) {
-      results.failed.forEach(failed -> ended.add(active.remove(failed.number())));
-      results.untried.forEach(number -> ended.add(active.remove(number)));
+      results.failed.forEach(failed -> ended.add(active.remove(failed.row())));
+      results.untried.forEach(row -> ended.add(active.remove(row)));
       unsettled.failed.addAll(results.failed);
     }
 
@@ -163,22 +164,31 @@ final class OutboxGroups extends Worker {
         weight -= run.weight;
       }
       ended.clear();
+      underWay.stream().filter(UnderWay::isOverdue).map(UnderWay::row).forEach(this::endRunAt);
+    }
+
+    /** Frees the memory of the rows behind an overdue one. A later sweep reads them again. */
+    private void endRunAt(OutboxRow row) {
+      Run run = active.get(row.identity());
+      run.rows.clear();
+      weight -= run.weight - row.weight();
+      run.weight = row.weight();
     }
 
     /** Continues the sweep until it ends or memory is used up. Returns whether a run has begun. */
     boolean sweep() {
       boolean hasStarted = false;
       while (maySend() && weight < OutboxRow.MAX_IN_FLIGHT && database.hasGroups()) {
-        List<Grouped> page = database.table.grouped(after);
+        reportProgress();
+        List<Grouped> page = database.primaryTable.grouped(after);
         List<Grouped> sendable = sendable(page);
         List<Grouped> batch = OutboxTable.oneBatch(sendable, Grouped::size);
+        hasStarted |= !batch.isEmpty() && start(batch);
         if (batch.size() < sendable.size()) {
           after = batch.get(batch.size() - 1).group();
         } else {
           after = page.size() == OutboxTable.BATCH ? page.get(page.size() - 1).group() : "";
         }
-        start(batch);
-        hasStarted |= !batch.isEmpty();
         if (after.isEmpty()) {
           break;
         }
@@ -189,12 +199,14 @@ final class OutboxGroups extends Worker {
     /** A row that has failed is retried alone, so that a stuck group holds little memory. */
     private List<Grouped> sendable(List<Grouped> page) {
       List<Grouped> sendable = new ArrayList<>();
+      Set<OutboxRow.Destination> stalled = OutboxDelivery.stalled(underWay);
       String group = null;
       boolean isOpen = false;
       for (Grouped row : page) {
         boolean isFirst = !row.group().equals(group);
         group = row.group();
         isOpen = isFirst ? !busy.contains(group) : isOpen;
+        isOpen &= !stalled.contains(row.destination());
         if (isOpen
             && (row.retryAt() == null
                 || (isFirst && row.retryAt() <= System.currentTimeMillis()))) {
@@ -205,19 +217,31 @@ final class OutboxGroups extends Worker {
       return sendable;
     }
 
-    private void start(List<Grouped> batch) {
-      Map<Long, String> groups = new HashMap<>();
-      batch.forEach(row -> groups.put(row.number(), row.group()));
+    /** Returns whether a run has begun. Each run ends before its first row that is not claimed. */
+    private boolean start(List<Grouped> batch) {
+      List<OutboxRow> loaded =
+          database.primaryTable.load(batch.stream().map(Grouped::number).toList());
+      // The numbers may belong to other rows after a failover. This page is read between the load
+      // and the claim, so it is valid for every claimed row.
+      List<Grouped> page = sendable(database.primaryTable.grouped(after));
+      Map<Long, OutboxRow> claimed = new HashMap<>();
+      database.changes.claim(loaded).forEach(row -> claimed.put(row.number(), row));
       Map<String, Run> runs = new HashMap<>();
-      // A missing row was confirmed or discarded meanwhile.
-      for (OutboxRow row : database.table.load(batch.stream().map(Grouped::number).toList())) {
-        Run run = runs.computeIfAbsent(groups.get(row.number()), Run::new);
+      String blocked = null;
+      for (Grouped listed : page) {
+        OutboxRow row = claimed.get(listed.number());
+        if (row == null || listed.group().equals(blocked)) {
+          blocked = listed.group();
+          continue;
+        }
+        Run run = runs.computeIfAbsent(listed.group(), Run::new);
         run.rows.add(row);
         run.weight += row.weight();
         weight += row.weight();
       }
       busy.addAll(runs.keySet());
       send(List.copyOf(runs.values()));
+      return !runs.isEmpty();
     }
   }
 }

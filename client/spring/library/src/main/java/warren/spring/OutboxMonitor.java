@@ -54,6 +54,7 @@ final class OutboxMonitor {
     Map<String, Object> details() {
       Map<String, Object> details = new LinkedHashMap<>();
       health.counts().forEach((status, count) -> details.put(OutboxEndpoint.name(status), count));
+      details.put("counts-capped", health.areCountsCapped());
       details.put("oldest-age", health.oldestAge().toSeconds());
       details.put("blocked-groups", health.blockedGroups());
       health.problem().ifPresent(problem -> details.put("problem", problem));

@@ -1,8 +1,12 @@
 package warren.spring;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.stream.Collectors;
 import warren.spring.OutboxDelivery.UnderWay;
+import warren.spring.OutboxTable.Sized;
 
 /**
  * Sends due messages that have no group: retries, and those that processes have left. It reads rows
@@ -15,6 +19,9 @@ final class OutboxRelay extends Worker {
   private final OutboxDatabase database;
   private final Duration timeout;
 
+  /** The last number that the sweep over the table has passed; 0 at its start. */
+  private long after;
+
   OutboxRelay(OutboxDatabase database, Duration timeout) {
     super("outbox-relay", database.lastError);
     this.database = database;
@@ -23,25 +30,33 @@ final class OutboxRelay extends Worker {
 
   @Override
   void work() throws InterruptedException {
+    List<UnderWay> underWay = new ArrayList<>();
     while (!isStopped()) {
-      if (!(database.election.isRelay() && sendBatch())) {
+      reportProgress();
+      boolean hasMore =
+          database.election.isRelay() && OutboxDelivery.hasRoom(underWay) && beginBatch(underWay);
+      do {
+        hasMore &= database.delivery.settle(underWay);
+      } while (!isStopped() && !underWay.stream().allMatch(UnderWay::isOverdue));
+      if (!hasMore) {
         pause(POLL_INTERVAL);
       }
     }
   }
 
-  /** Returns whether to look for more at once. */
-  private boolean sendBatch() throws InterruptedException {
-    List<UnderWay> underWay =
-        database.delivery.begin(database.table.due(database.hasGroups()), timeout);
-    boolean hasProgress = !underWay.isEmpty();
-    while (!underWay.isEmpty()) {
-      hasProgress &= database.delivery.settle(underWay);
-      if (isStopped()) {
-        // The next relay sends the others again.
-        break;
-      }
-    }
-    return hasProgress;
+  /** Continues the sweep. Returns whether to look for more rows immediately. */
+  private boolean beginBatch(List<UnderWay> underWay) {
+    boolean hasGroups = database.hasGroups();
+    List<Sized> page =
+        database.primaryTable.due(after, OutboxDelivery.stalled(underWay), hasGroups);
+    List<Long> batch = OutboxTable.oneBatch(page, Sized::size).stream().map(Sized::number).toList();
+    boolean isLast = page.size() < OutboxTable.BATCH && batch.size() == page.size();
+    after = isLast ? 0 : batch.get(batch.size() - 1);
+    Set<Long> inFlight = underWay.stream().map(it -> it.row().number()).collect(Collectors.toSet());
+    List<Long> unsent = batch.stream().filter(number -> !inFlight.contains(number)).toList();
+    List<OutboxRow> rows =
+        database.changes.claim(database.primaryTable.loadUngrouped(unsent, hasGroups));
+    underWay.addAll(database.delivery.begin(rows, timeout));
+    return !isLast || !rows.isEmpty();
   }
 }

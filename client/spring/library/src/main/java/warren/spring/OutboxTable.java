@@ -8,10 +8,12 @@ import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.function.ToLongFunction;
 import org.springframework.jdbc.core.RowMapper;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import warren.spring.Outbox.Status;
+import warren.spring.OutboxRow.Destination;
 
 /**
  * The committed rows of one outbox in one database.
@@ -40,7 +42,7 @@ final class OutboxTable {
   private static final RowMapper<OutboxRow> ROW =
       (row, place) ->
           new OutboxRow(
-              row.getLong("number"),
+              new OutboxRow.Identity(row.getLong("number"), row.getString("version")),
               row.getString("exchange"),
               row.getString("routing_key"),
               row.getString("properties"),
@@ -60,9 +62,6 @@ final class OutboxTable {
     return database.key(outbox);
   }
 
-  /** A failed attempt. */
-  record Failed(long number, int attempts, Status status, Duration pause, String reason) {}
-
   /** A row's number, and the size of its body and properties in bytes. */
   record Sized(long number, long size) {}
 
@@ -72,7 +71,7 @@ final class OutboxTable {
    * @param group with MySQL, one character for each byte
    * @param retryAt after a failed attempt, the time of the next one; otherwise null
    */
-  record Grouped(long number, long size, String group, Long retryAt) {}
+  record Grouped(long number, long size, String group, Destination destination, Long retryAt) {}
 
   /** The first rows that make one batch. There is at least one, however large it is. */
   static <T> List<T> oneBatch(List<T> rows, ToLongFunction<T> size) {
@@ -96,11 +95,17 @@ final class OutboxTable {
   }
 
   private List<OutboxRow> select(Collection<Long> numbers, String condition) {
+    if (numbers.isEmpty()) {
+      return List.of();
+    }
     return database
         .sql(
             "select "
                 + COLUMNS
-                + "body from warren_outbox where number in (:numbers) and outbox = :outbox"
+                + RowChanges.version(database.dialect())
+                + " as version, body from "
+                + byNumber()
+                + " where number in (:numbers) and outbox = :outbox"
                 + condition
                 + " order by number")
         .param("numbers", numbers)
@@ -109,20 +114,49 @@ final class OutboxTable {
         .list();
   }
 
-  /** One batch of the due rows that have no group, chosen by their waiting time. */
-  List<OutboxRow> due(boolean hasGroups) {
-    List<Sized> due =
-        database
-            .sql(
-                "select number, "
-                    + SIZE
-                    + " from warren_outbox where outbox = ? and status = 0 and next_attempt <= ?"
-                    + withoutGroup(hasGroups)
-                    + " order by next_attempt limit ?")
-            .params(key(), in(Duration.ZERO), BATCH)
-            .query((row, place) -> new Sized(row.getLong(1), row.getLong(2)))
-            .list();
-    return load(oneBatch(due, Sized::size).stream().map(Sized::number).toList());
+  /**
+   * The table, for statements for which the planner might scan or sort the whole outbox instead.
+   */
+  private String byNumber() {
+    return switch (database.dialect()) {
+      case MYSQL -> "warren_outbox force index (primary)";
+      case SQLITE -> "warren_outbox not indexed";
+      case POSTGRES, OTHER -> "warren_outbox";
+    };
+  }
+
+  /** Up to {@link #BATCH} due rows without a group, after a number and in order. */
+  List<Sized> due(long after, Set<Destination> excluded, boolean hasGroups) {
+    String isDue = " where outbox = ? and status = 0 and next_attempt <= ?";
+    List<Object> values = new ArrayList<>(List.of(key(), in(Duration.ZERO)));
+    // The index answers this, so an idle relay does not scan the rows that wait for a retry.
+    if (after == 0
+        && database
+            .sql("select 1 from warren_outbox" + isDue + " order by next_attempt limit 1")
+            .params(values)
+            .query(Integer.class)
+            .list()
+            .isEmpty()) {
+      return List.of();
+    }
+    for (Destination destination : excluded) {
+      values.add(database.key(destination.exchange()));
+      values.add(database.key(destination.routingKey()));
+    }
+    return database
+        .sql(
+            "select number, "
+                + SIZE
+                + " from "
+                + byNumber()
+                + isDue
+                + withoutGroup(hasGroups)
+                + " and not (exchange = ? and routing_key = ?)".repeat(excluded.size())
+                + " and number > ? order by number limit ?")
+        .params(values)
+        .params(after, BATCH)
+        .query((row, place) -> new Sized(row.getLong(1), row.getLong(2)))
+        .list();
   }
 
   /** Up to {@link #BATCH} rows of the groups after this one, ordered by group and number. */
@@ -132,8 +166,9 @@ final class OutboxTable {
         .sql(
             "select number, "
                 + SIZE
-                + ", message_group, status, reason is not null, next_attempt from warren_outbox"
-                + " where outbox = ? and message_group > ? order by message_group, number limit ?")
+                + ", message_group, status, reason is not null, next_attempt, exchange, routing_key"
+                + " from warren_outbox where outbox = ? and message_group > ?"
+                + " order by message_group, number limit ?")
         .params(key(), isBinary ? after.getBytes(StandardCharsets.ISO_8859_1) : after, BATCH)
         .query(
             (row, place) -> {
@@ -146,6 +181,7 @@ final class OutboxTable {
                   row.getLong(1),
                   row.getLong(2),
                   group,
+                  new Destination(row.getString(7), row.getString(8)),
                   row.getInt(4) == 0 ? retryAt : Long.valueOf(Long.MAX_VALUE));
             })
         .list();
@@ -158,79 +194,14 @@ final class OutboxTable {
         : group;
   }
 
-  /**
-   * The rows with these numbers, once they are on disk.
-   *
-   * <p>InnoDB makes a commit visible before it flushes its log, and recovery rolls such a
-   * transaction back. The log is sequential, so the rows are durable once the transaction that read
-   * them has committed a change of its own.
-   */
+  /** The rows with these numbers that are to be sent, in order. */
   List<OutboxRow> load(List<Long> numbers) {
-    if (numbers.isEmpty() || !database.isMySql()) {
-      return numbers.isEmpty() ? List.of() : select(numbers, "");
-    }
-    return database.write(
-        () -> {
-          List<OutboxRow> rows = new ArrayList<>(select(numbers, ""));
-          // Another process may have sent a row meanwhile.
-          while (!rows.isEmpty() && !touch(rows.get(0))) {
-            rows.remove(0);
-          }
-          return rows;
-        });
+    return select(numbers, " and status = 0");
   }
 
-  /** Changes a row and restores it. Returns false if the row is gone. */
-  private boolean touch(OutboxRow row) {
-    String update = "update warren_outbox set attempts = attempts ^ 1 where number = ?";
-    database.sql(update).param(row.number()).update();
-    return database.sql(update).param(row.number()).update() > 0;
-  }
-
-  /** Deletes confirmed rows and notes failed attempts. */
-  void settle(List<Long> confirmed, Collection<Failed> failed) {
-    // One transaction per statement, so that the gap lock on a missing row is released immediately.
-    for (List<Long> numbers : chunks(confirmed)) {
-      JdbcClient.StatementSpec delete =
-          database.isMySql()
-              ? database
-                  .sql(Database.deleteByKey("warren_outbox", "number", numbers.size()))
-                  .params(numbers)
-              : database
-                  .sql("delete from warren_outbox where number in (:numbers)")
-                  .param("numbers", numbers);
-      database.write(delete::update);
-    }
-    if (!failed.isEmpty()) {
-      database.write(
-          () -> {
-            failed.forEach(this::update);
-            return null;
-          });
-    }
-  }
-
-  private static List<List<Long>> chunks(List<Long> numbers) {
-    List<List<Long>> chunks = new ArrayList<>();
-    for (int from = 0; from < numbers.size(); from += Database.KEYS_PER_STATEMENT) {
-      chunks.add(
-          numbers.subList(from, Math.min(from + Database.KEYS_PER_STATEMENT, numbers.size())));
-    }
-    return chunks;
-  }
-
-  private void update(Failed failed) {
-    database
-        .sql(
-            "update warren_outbox set attempts = ?, status = ?, next_attempt = ?,"
-                + " reason = ? where number = ?")
-        .params(
-            failed.attempts(),
-            failed.status().number(),
-            in(failed.pause()),
-            failed.reason().replace("\0", ""),
-            failed.number())
-        .update();
+  /** The same, without the rows of groups. */
+  List<OutboxRow> loadUngrouped(List<Long> numbers, boolean hasGroups) {
+    return select(numbers, " and status = 0" + withoutGroup(hasGroups));
   }
 
   /** How many rows have each status. */
@@ -254,14 +225,45 @@ final class OutboxTable {
     return counts;
   }
 
-  /** The number of groups that have a row with a failed attempt. */
-  long blockedGroups() {
+  /**
+   * The counts of a limited number of rows.
+   *
+   * @param blockedGroups the number of groups that have a row with a failed attempt
+   * @param lowest no row has a lower number
+   * @param highest the highest number among the counted rows
+   */
+  record Sample(Map<Status, Long> counts, long blockedGroups, long lowest, long highest) {}
+
+  /** Counts up to {@link Outbox.Health#MAX_COUNT} pending rows, and as many that were given up. */
+  Sample sample(boolean hasGroups) {
+    String rows =
+        "select number, status, reason, "
+            + (hasGroups ? "message_group" : "''")
+            + " as grouped from warren_outbox where outbox = :outbox";
+    String query =
+        """
+    select count(*), count(case when status = 1 or status = 0 and %s then 1 end),
+      count(case when status not in (0, 1) then 1 end),
+      count(distinct case when grouped > '' and %s then grouped end), min(number), max(number)
+    from (select * from (%s and status = 0 order by next_attempt desc limit :most) as pending
+      union all select * from (%s and status <> 0 order by status limit :most) as ended) as counted
+    """
+            .formatted(IS_UNROUTABLE, HAS_FAILED, rows, rows);
+    RowMapper<Sample> sample =
+        (row, place) -> {
+          long all = row.getLong(1);
+          Map<Status, Long> counts = new EnumMap<>(Status.class);
+          counts.put(Status.SENDING, all - row.getLong(2) - row.getLong(3));
+          counts.put(Status.UNROUTABLE, row.getLong(2));
+          counts.put(Status.GIVEN_UP, row.getLong(3));
+          long lowest = all < Outbox.Health.MAX_COUNT ? row.getLong(5) : 0;
+          return new Sample(counts, row.getLong(4), lowest, row.getLong(6));
+        };
     return database
-        .sql(
-            "select count(distinct message_group) from warren_outbox where outbox = ? and message_group > '' and "
-                + HAS_FAILED)
-        .param(key())
-        .query(Long.class)
+        .sql(query)
+        .param("outbox", key())
+        .param("most", Outbox.Health.MAX_COUNT)
+        .query(sample)
         .single();
   }
 
@@ -276,20 +278,25 @@ final class OutboxTable {
 
   /** Rows of a status without their bodies, the oldest first. */
   List<OutboxRow> list(Status status, int most) {
-    return first(has(status), most);
+    return first("warren_outbox", has(status), most);
   }
 
   /** The oldest row, without its body. */
-  Optional<OutboxRow> oldest() {
-    return first("", 1).stream().findFirst();
+  Optional<OutboxRow> oldest(Sample sample) {
+    if (sample.counts().values().stream().allMatch(count -> count == 0)) {
+      return Optional.empty();
+    }
+    return first(byNumber(), " and number >= " + sample.lowest(), 1).stream().findFirst();
   }
 
-  private List<OutboxRow> first(String condition, int most) {
+  private List<OutboxRow> first(String table, String condition, int most) {
     return database
         .sql(
             "select "
                 + COLUMNS
-                + "null as body from warren_outbox where outbox = ?"
+                + "'' as version, null as body from "
+                + table
+                + " where outbox = ?"
                 + condition
                 + " order by number limit ?")
         .params(key(), most)
@@ -305,11 +312,14 @@ final class OutboxTable {
       JdbcClient.StatementSpec update =
           database
               .sql(
-                  "update warren_outbox"
-                      + (database.isMySql() ? " force index (primary)" : "")
-                      + " set status = 0, attempts = 0, next_attempt = 0, reason = null where number in (:numbers)")
-              .param("numbers", page);
-      redriven += database.write(update::update);
+                  "update "
+                      + byNumber()
+                      + " set status = 0, attempts = 0, next_attempt = 0, reason = null"
+                      + " where number in (:numbers) and outbox = :outbox"
+                      + has(status))
+              .param("numbers", page)
+              .param("outbox", key());
+      redriven += database.update(update);
       page = numbers(status, page.get(page.size() - 1));
     }
     return redriven;
@@ -329,7 +339,7 @@ final class OutboxTable {
   /** Deletes a row that has failed at least once, and says whether there was one. */
   boolean discard(long number) {
     String delete = "delete from warren_outbox where outbox = ? and number = ? and " + HAS_FAILED;
-    return database.write(database.sql(delete).params(key(), number)::update) > 0;
+    return database.update(database.sql(delete).params(key(), number)) > 0;
   }
 
   /** The time after a wait, in milliseconds since 1970. */

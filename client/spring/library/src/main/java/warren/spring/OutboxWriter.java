@@ -52,7 +52,7 @@ final class OutboxWriter implements Consumer<OutgoingMessage> {
     List<Object> values =
         new ArrayList<>(
             List.of(
-                database.sql.key(outbox),
+                database.sql().key(outbox),
                 message.exchange(),
                 message.routingKey(),
                 properties,
@@ -62,12 +62,12 @@ final class OutboxWriter implements Consumer<OutgoingMessage> {
     if (group != null) {
       insert =
           "insert into warren_outbox (" + COLUMNS + ", message_group) values (?, ?, ?, ?, ?, ?, ?)";
-      values.add(database.sql.key(group));
+      values.add(database.sql().key(group));
     }
-    long number = insert(database.sql.dialect(), insert, values);
+    long number = insert(database.sql().dialect(), insert, values);
     OutboxTable.Sized row =
         new OutboxTable.Sized(number, (long) message.bytes().length + properties.length());
-    if (group != null && database.sql.isMySql()) {
+    if (group != null && database.sql().isMySql()) {
       renumberOnCommit(number);
     }
     TransactionSynchronizationManager.registerSynchronization(

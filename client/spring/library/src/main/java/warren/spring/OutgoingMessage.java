@@ -104,6 +104,11 @@ public final class OutgoingMessage {
     return with(StoredProperties.CONTENT_TYPE, mediaType);
   }
 
+  /** Names the encoding that the body already has, such as {@code gzip}. */
+  public OutgoingMessage contentEncoding(String encoding) {
+    return with(StoredProperties.CONTENT_ENCODING, encoding);
+  }
+
   /**
    * Sets the id by which consumers recognise a message that comes twice. Without it the id is
    * random. Use it if the application may build the same message again, for example after a

@@ -2,7 +2,10 @@ package warren.spring;
 
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.EnumSet;
+import java.util.List;
 import java.util.Optional;
+import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
@@ -16,7 +19,7 @@ import java.util.regex.Pattern;
  */
 final class PreparedRecords {
 
-  private static final String CONSUMER = "warren.prepared";
+  static final String CONSUMER = "warren.prepared";
   private static final byte[] COMMITTED = {1};
   private static final byte[] TOMBSTONE = {0};
 
@@ -44,9 +47,11 @@ final class PreparedRecords {
     if (!caller.isInTransaction() || !databases.current().schema().isCurrent()) {
       return Optional.empty();
     }
+    // The decision is sent right after the commit, which a crash must not undo.
+    caller.commitSynchronously();
     long now = System.currentTimeMillis();
     Optional<String> attempt =
-        caller.state(OutboxDatabase.ID).map(id -> id + "/" + now + "/" + UUID.randomUUID());
+        DatabaseId.read(caller).map(id -> id + "/" + now + "/" + UUID.randomUUID());
     attempt.ifPresent(name -> new Inbox(caller).insert(CONSUMER, name, COMMITTED));
     long due = nextCleanup.get();
     if (now >= due && nextCleanup.compareAndSet(due, now + CLEANUP_INTERVAL.toMillis())) {
@@ -67,7 +72,9 @@ final class PreparedRecords {
 
   private void cleanUp(OutboxDatabase database) {
     try {
-      new Inbox(database.sql).forget(CONSUMER, RETENTION);
+      if (database.sql().isWritable()) {
+        new Inbox(database.primary).forget(CONSUMER, RETENTION);
+      }
     } catch (RuntimeException e) {
       database.lastError.set("cannot delete old records of prepared messages", e);
     }
@@ -83,22 +90,51 @@ final class PreparedRecords {
         || Long.parseLong(parts.group(2)) <= System.currentTimeMillis() - MAX_AGE.toMillis()) {
       return Optional.empty();
     }
+    String id = parts.group(1);
+    // Physical copies of a server share an ID. An unknown ID may be one that a database had
+    // earlier.
+    List<OutboxDatabase> owners = databases.all().stream().filter(it -> it.hasId(id)).toList();
+    Set<Decision> answers = EnumSet.noneOf(Decision.class);
+    for (OutboxDatabase database : owners.isEmpty() ? databases.all() : owners) {
+      try {
+        if (database.hasGroups() && database.sql().isWritable()) {
+          answers.add(database.primary.write(() -> resolve(database.primary, id, attempt)));
+        }
+      } catch (RuntimeException e) {
+        database.lastError.set("cannot answer a check-back", e);
+        answers.add(Decision.LATER);
+      }
+      if (answers.contains(Decision.COMMIT)) {
+        return Optional.of(Decision.COMMIT);
+      }
+    }
     return Optional.of(
-        databases.all().stream()
-            .filter(database -> database.hasId(parts.group(1)) && database.sql.isWritable())
-            .findFirst()
-            .map(database -> database.sql.write(() -> resolve(database.sql, attempt)))
-            .orElse(Decision.LATER));
+        answers.equals(Set.of(Decision.ROLLBACK)) ? Decision.ROLLBACK : Decision.LATER);
   }
 
-  private static Decision resolve(Database database, String attempt) {
+  /** A record proves a commit in any database. Its absence counts only in the attempt's own. */
+  private static Decision resolve(Database database, String id, String attempt) {
+    database.commitSynchronously();
+    if (!DatabaseId.read(database).equals(Optional.of(id))) {
+      return flush(database, attempt, COMMITTED) ? Decision.COMMIT : Decision.LATER;
+    }
     byte[] found = new Inbox(database).insert(CONSUMER, attempt, TOMBSTONE).orElse(TOMBSTONE);
-    // A record can be visible before it is on disk. A later commit that changes a row flushes it.
-    database
-        .sql(
-            "update warren_inbox set received = received + 1 where consumer = ? and message_id = ?")
-        .params(database.key(CONSUMER), database.key(attempt))
-        .update();
+    flush(database, attempt, found);
     return Arrays.equals(found, COMMITTED) ? Decision.COMMIT : Decision.ROLLBACK;
+  }
+
+  /**
+   * A record can be visible before it is on disk, so this changes it for the commit to flush.
+   * Returns whether the record exists with that outcome.
+   */
+  private static boolean flush(Database database, String attempt, byte[] outcome) {
+    String update =
+        "update warren_inbox set received = received + 1"
+            + " where consumer = ? and message_id = ? and fingerprint = ?";
+    return database
+            .sql(update)
+            .params(database.key(CONSUMER), database.key(attempt), outcome)
+            .update()
+        > 0;
   }
 }

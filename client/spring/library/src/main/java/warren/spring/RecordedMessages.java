@@ -3,7 +3,11 @@ package warren.spring;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
+import org.springframework.amqp.core.MessageProperties;
+import org.springframework.amqp.support.converter.MessageConversionException;
+import org.springframework.amqp.support.converter.MessageConverter;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -17,14 +21,32 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * }</pre>
  *
  * <p>In a transaction, a message that is saved or sent on commit is recorded when the transaction
- * commits. Without one, it is recorded at once.
+ * commits. A read-only or completed transaction is rejected. Without a transaction, the message is
+ * recorded immediately, unless the recorder is {@link #strict}.
  */
 public final class RecordedMessages {
 
   private final List<OutgoingMessage> messages = new CopyOnWriteArrayList<>();
 
+  /** Null unless the recorder is strict. */
+  private final MessageConverter converter;
+
   /** Creates a recorder without messages. */
-  public RecordedMessages() {}
+  public RecordedMessages() {
+    this(null);
+  }
+
+  private RecordedMessages(MessageConverter converter) {
+    this.converter = converter;
+  }
+
+  /**
+   * Creates a recorder that also rejects a save without a transaction, and a value that the
+   * application's JSON converter cannot write.
+   */
+  public static RecordedMessages strict(MessageConverter converter) {
+    return new RecordedMessages(Objects.requireNonNull(converter));
+  }
 
   /** An outbox that is always empty. */
   public Outbox outbox() {
@@ -68,10 +90,13 @@ public final class RecordedMessages {
 
   void addOnCommit(OutgoingMessage message) {
     checked(message);
-    if (!TransactionSynchronizationManager.isSynchronizationActive()) {
+    if (converter == null
+        && !TransactionSynchronizationManager.isSynchronizationActive()
+        && !TransactionSynchronizationManager.isActualTransactionActive()) {
       messages.add(message);
       return;
     }
+    Transactions.require();
     TransactionSynchronizationManager.registerSynchronization(
         new TransactionSynchronization() {
           private final List<Object> laterSavepoints = new ArrayList<>();
@@ -96,7 +121,14 @@ public final class RecordedMessages {
         });
   }
 
-  private static OutgoingMessage checked(OutgoingMessage message) {
+  private OutgoingMessage checked(OutgoingMessage message) {
+    if (converter != null && message.isJson() && message.payload() != null) {
+      try {
+        converter.toMessage(message.payload(), new MessageProperties());
+      } catch (MessageConversionException e) {
+        throw new IllegalArgumentException("the value cannot be written as JSON", e);
+      }
+    }
     StoredProperties.check(message.exchange(), message.routingKey(), message.storedProperties());
     return message;
   }

@@ -15,7 +15,7 @@ import java.util.UUID;
 final class RelayElection extends Worker {
 
   /** The interval at which the lease is renewed or examined. */
-  private static final Duration TICK = Duration.ofSeconds(1);
+  static final Duration TICK = Duration.ofSeconds(1);
 
   /** A lease that has not changed for this long has expired. */
   private static final Duration EXPIRY = Duration.ofSeconds(4);
@@ -31,6 +31,9 @@ final class RelayElection extends Worker {
   private final String id = UUID.randomUUID().toString();
 
   private long renewals;
+  private boolean isPrimary;
+  private volatile boolean isFailing;
+  private volatile long failingSince;
 
   /** The last value that was read, and when it was first read. */
   private String seen;
@@ -51,6 +54,16 @@ final class RelayElection extends Worker {
     return Duration.ofNanos(System.nanoTime() - answeredAt);
   }
 
+  /** Whether the election has been failing for longer than a lease lasts. */
+  boolean isBroken() {
+    return isFailing && System.nanoTime() - failingSince > EXPIRY.toNanos();
+  }
+
+  /** Treats a read-only server as a fault from the start. Call it before the thread starts. */
+  void expectPrimary() {
+    isPrimary = true;
+  }
+
   boolean isRelay() {
     return isRelay;
   }
@@ -64,7 +77,14 @@ final class RelayElection extends Worker {
         holdDatabaseLease();
       } else {
         holdBrokerLease();
+        pause(TICK);
       }
+    } catch (RuntimeException e) {
+      if (!isFailing) {
+        failingSince = System.nanoTime();
+        isFailing = true;
+      }
+      throw e;
     } finally {
       isRelay = false;
     }
@@ -72,21 +92,35 @@ final class RelayElection extends Worker {
 
   private void holdDatabaseLease() throws InterruptedException {
     while (!isStopped()) {
-      // Another process may be able to reach the broker.
-      if (database.delivery.wasCutOff() && isRelay) {
+      // Another process may be able to send.
+      if (cannotSend() && isRelay) {
         release();
         pause(TICK);
       } else {
-        isRelay = claim();
+        isRelay = !isReadReplica() && claim();
+        isFailing = false;
       }
       pause(TICK);
     }
     release();
   }
 
+  private boolean cannotSend() {
+    return database.delivery.wasCutOff() || database.relay.wasStuck() || database.groups.wasStuck();
+  }
+
+  /** A routed target that was never writable is a replica by design, and keeps its connections. */
+  private boolean isReadReplica() {
+    isPrimary = isPrimary || database.sql().isWritable();
+    if (!isPrimary) {
+      answeredAt = System.nanoTime();
+    }
+    return !isPrimary;
+  }
+
   /** Takes or renews the lease if that is allowed, and returns whether this process holds it. */
   private boolean claim() {
-    String lease = database.sql.state(name()).orElse(null);
+    String lease = database.primary.state(name()).orElse(null);
     answeredAt = System.nanoTime();
     if (!Objects.equals(lease, seen)) {
       seen = lease;
@@ -101,13 +135,13 @@ final class RelayElection extends Worker {
       return false;
     }
     renewals++;
-    return database.sql.replaceState(name(), lease, value());
+    return database.primary.replaceState(name(), lease, value());
   }
 
   private void release() {
     if (isRelay) {
       isRelay = false;
-      database.sql.replaceState(name(), value(), FREE);
+      database.primary.replaceState(name(), value(), FREE);
     }
   }
 
@@ -119,12 +153,15 @@ final class RelayElection extends Worker {
     return id + " " + renewals;
   }
 
-  /** The election for tables from before 0.5.0. It ends when they are upgraded. */
+  /**
+   * The election for tables from before 0.5.0. It ends when they are upgraded, or sending fails.
+   */
   private void holdBrokerLease() throws InterruptedException {
     try (BrokerLeases.Lease lease = brokerLeases.open("outbox." + outbox)) {
-      while (!isStopped() && lease.isOpen() && !database.isUpgraded()) {
+      while (!isStopped() && lease.isOpen() && !database.isUpgraded() && !cannotSend()) {
         answeredAt = System.nanoTime();
-        isRelay = lease.claim();
+        isRelay = !isReadReplica() && lease.claim();
+        isFailing = false;
         pause(TICK);
       }
     }

@@ -18,6 +18,7 @@ final class StoredProperties {
 
   static final String MESSAGE_ID = "message_id";
   static final String CONTENT_TYPE = "content_type";
+  static final String CONTENT_ENCODING = "content_encoding";
   static final String PRIORITY = "priority";
   static final String CORRELATION_ID = "correlation_id";
   static final String REPLY_TO = "reply_to";
@@ -40,6 +41,7 @@ final class StoredProperties {
     // Consumers would take all messages with an empty id for duplicates.
     properties.setMessageId("".equals(id) ? null : id);
     properties.setContentType(text(stored, CONTENT_TYPE));
+    properties.setContentEncoding(text(stored, CONTENT_ENCODING));
     properties.setCorrelationId(text(stored, CORRELATION_ID));
     properties.setReplyTo(text(stored, REPLY_TO));
     properties.setType(text(stored, TYPE));
@@ -90,7 +92,8 @@ final class StoredProperties {
     long number =
         value instanceof Integer || value instanceof Long ? ((Number) value).longValue() : -1;
     return switch (name) {
-      case MESSAGE_ID, CONTENT_TYPE, CORRELATION_ID, REPLY_TO, TYPE -> value instanceof String;
+      case MESSAGE_ID, CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO, TYPE ->
+          value instanceof String;
       case PRIORITY -> number >= 0 && number <= 255;
       case EXPIRATION, TIMESTAMP -> number >= 0;
       case TRANSIENT -> value instanceof Boolean;

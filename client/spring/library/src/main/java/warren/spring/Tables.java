@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.time.Duration;
 import java.util.Locale;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -11,7 +12,7 @@ import org.springframework.core.io.ClassPathResource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.datasource.init.ResourceDatabasePopulator;
 
-/** Creates and checks the tables of {@code client/schema}, which the Rust library also uses. */
+/** Creates and upgrades the tables of {@code client/schema}, which the Rust library also uses. */
 final class Tables {
 
   /** The advisory lock that serializes table creation. The Rust library takes the same lock. */
@@ -36,15 +37,14 @@ final class Tables {
           + " and table_name = 'warren_outbox' and column_name = 'message_group')"
           + " from information_schema.tables where table_schema = database()";
 
-  private static final String MYSQL_TABLES =
-      "select count(*) = 2 from information_schema.tables where table_schema = database()"
-          + " and table_name in ('warren_outbox', 'warren_inbox') and engine = 'InnoDB'";
+  /** Finds the trigger function of 0.5.0, which misses a row that its transaction has updated. */
+  private static final String OUTDATED_TRIGGER =
+      "select 1 from pg_trigger t join pg_proc p on p.oid = t.tgfoid"
+          + " where t.tgrelid = to_regclass('warren_outbox')"
+          + " and p.proname = 'warren_outbox_renumber' and p.prosrc not like '%new.number%'";
 
-  private static final String MYSQL_KEYS =
-      "select count(*) = 3 from information_schema.columns where table_schema = database()"
-          + " and table_name in ('warren_outbox', 'warren_inbox')"
-          + " and column_name in ('outbox', 'consumer', 'message_id')"
-          + " and data_type = 'varbinary' and character_maximum_length >= 255";
+  /** An upgrade may have to index a large table. */
+  private static final Duration UPGRADE_TIMEOUT = Duration.ofMinutes(30);
 
   private static final Logger log = LoggerFactory.getLogger(Tables.class);
 
@@ -101,17 +101,15 @@ final class Tables {
     }
     Schema schema = read(database);
     try {
-      if (!schema.isCurrent()) {
-        database.write(() -> database.withConnection(it -> runScripts(it, dialect)));
+      if (!schema.isCurrent() || database.withConnection(it -> hasOutdatedTrigger(it, dialect))) {
+        database.write(
+            () -> database.withoutStatementTimeout(UPGRADE_TIMEOUT, it -> runScripts(it, dialect)));
       }
     } catch (DataAccessException e) {
       if (!schema.hasTables()) {
         throw e;
       }
       log.warn("cannot upgrade the tables: apply the scripts in the jar's warren/schema", e);
-    }
-    if (dialect == Dialect.MYSQL) {
-      verifyMySql(database);
     }
   }
 
@@ -130,7 +128,7 @@ final class Tables {
         if (schema.lacksColumn()) {
           run(connection, "upgrade/" + script);
         }
-        if (!schema.isCurrent()) {
+        if (!schema.isCurrent() || hasOutdatedTrigger(connection, dialect)) {
           run(connection, script);
         }
         return null;
@@ -148,21 +146,14 @@ final class Tables {
         .populate(connection);
   }
 
-  /** Rejects the MySQL setups in which messages would be lost or sent after a rollback. */
-  static void verifyMySql(Database database) {
-    if (!holds(database, MYSQL_TABLES) || !holds(database, MYSQL_KEYS)) {
-      throw new IllegalStateException(
-          "warren_outbox and warren_inbox must be InnoDB tables with varbinary(255) keys: see"
-              + " warren/schema/mysql.sql");
+  private static boolean hasOutdatedTrigger(Connection connection, Dialect dialect)
+      throws SQLException {
+    if (dialect != Dialect.POSTGRES) {
+      return false;
     }
-    if (database.withConnection(Connection::getTransactionIsolation)
-        == Connection.TRANSACTION_READ_UNCOMMITTED) {
-      throw new IllegalStateException(
-          "the DataSource uses READ UNCOMMITTED, so the outbox would send uncommitted messages");
+    try (Statement statement = connection.createStatement();
+        ResultSet found = statement.executeQuery(OUTDATED_TRIGGER)) {
+      return found.next();
     }
-  }
-
-  private static boolean holds(Database database, String condition) {
-    return database.sql(condition).query(Boolean.class).single();
   }
 }

@@ -47,6 +47,7 @@ import org.springframework.util.function.SingletonSupplier;
 @EnableConfigurationProperties({
   WarrenProperties.class,
   PreparedProperties.class,
+  InboxProperties.class,
   OutboxHealthProperties.class
 })
 // Below everything that the application sets itself.
@@ -160,13 +161,17 @@ public class WarrenAutoConfiguration {
         MessageSender sender,
         Json json,
         WarrenProperties properties,
+        InboxProperties inbox,
         Environment environment) {
       String name = properties.outbox().name();
       if (name == null) {
         name = environment.getProperty("spring.application.name", "application");
       }
+      if (name.isEmpty()) {
+        throw new IllegalStateException("the outbox's name is empty: set warren.outbox.name");
+      }
       return new OutboxDatabase.Settings(
-          name, properties, sender, new BrokerLeases(connections), json);
+          name, properties, inbox, sender, new BrokerLeases(connections), json);
     }
 
     /** After the application's own migrations, some of which want to find an empty database. */

@@ -68,7 +68,7 @@ public final class MariaDb implements DatabaseServer {
     List<String> command = new ArrayList<>(List.of(program, "--no-defaults"));
     command.add("--datadir=" + directory.resolve("data"));
     // The data need not survive a crash of this machine.
-    command.addAll(List.of("--innodb-flush-method=nosync", "--innodb-flush-log-at-trx-commit=0"));
+    command.addAll(List.of("--innodb-flush-method=nosync", "--innodb-flush-log-at-trx-commit=2"));
     if (MYSQLD == null) {
       command.add("--innodb-log-file-size=8M");
     }

@@ -1,8 +1,10 @@
 package warren.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.sql.SQLException;
+import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
@@ -35,5 +37,10 @@ class OutageTest {
     assertThat(Outage.is(translated == null ? said : translated)).isEqualTo(isOutage);
     assertThat(Outage.is(new TransactionSystemException("at the commit", said)))
         .isEqualTo(isOutage);
+  }
+
+  @Test
+  void aStaleVersionIsNoOutage() {
+    assertThatThrownBy(() -> Inbox.changedOne(0)).matches(it -> !Outage.is(it));
   }
 }

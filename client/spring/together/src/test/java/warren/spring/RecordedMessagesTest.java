@@ -1,10 +1,12 @@
 package warren.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.support.converter.SimpleMessageConverter;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -50,5 +52,21 @@ class RecordedMessagesTest {
     assertThat(saved.headers()).isEqualTo(Map.of("x-group-id", "ada"));
     assertThat(saved.properties()).containsEntry("content_type", "application/json");
     assertThat(saved.toString()).contains("ada", "tea");
+  }
+
+  @Test
+  void savesThatTheOutboxRejectsAreRejected() {
+    TransactionTemplate readOnly =
+        new TransactionTemplate(
+            new JdbcTransactionManager(new DriverManagerDataSource("jdbc:sqlite::memory:")));
+    readOnly.setReadOnly(true);
+    assertThatThrownBy(
+            () -> readOnly.executeWithoutResult(it -> recorded.outbox().save(message("1"))))
+        .hasMessageContaining("the current one is read-only");
+    RecordedMessages strict = RecordedMessages.strict(new SimpleMessageConverter());
+    assertThatThrownBy(() -> strict.outbox().save(message("2")))
+        .hasMessageContaining("requires a transaction");
+    assertThatThrownBy(() -> strict.sender().send(message("3").json(new Object())))
+        .isInstanceOf(IllegalArgumentException.class);
   }
 }
