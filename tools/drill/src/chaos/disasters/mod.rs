@@ -17,7 +17,7 @@ use serde_json::json;
 use warren_amqp_client::{ClientError, Uri};
 use warren_http_client::model::{ArchiveView, QueueRow};
 
-use self::history::{Change, History};
+use self::history::{Change, History, TOLERANCE};
 use self::queues::{Queue, Removal};
 use super::Chaos;
 use super::archive::Archive;
@@ -118,9 +118,12 @@ impl Disasters<'_, '_> {
             self.change(&Queue::ALL)?;
             self.chaos.pause(Duration::from_millis(step.pause_ms))?;
             self.inflict(step)?;
+            let last_point = self.point;
             self.repair()?;
             self.advance()?;
-            self.restore_random_times()?;
+            // The changes that the fault has undone are the most likely to be hidden.
+            self.restore_random_times(last_point.saturating_sub(TOLERANCE)..=last_point)?;
+            self.restore_random_times(0..=self.point)?;
             self.run.check_safety()?;
             self.target.check_logs()?;
             self.run.applied += 1;

@@ -1,5 +1,6 @@
 //! Restores past times into an empty node, and compares the result with the history.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use chrono::DateTime;
@@ -25,7 +26,7 @@ impl Disasters<'_, '_> {
 
     /// Waits until the restorable point has reached the present, and is not in the future.
     pub(super) fn await_point(&mut self) -> Result<(), DrillError> {
-        let goal = now();
+        let goal = now() + TOLERANCE;
         self.point = self.chaos.await_value("the restorable point", || {
             let view = self.run.sites[0].archive_view()?;
             let point = view.restorable_at.as_ref().and_then(|text| DateTime::parse_from_rfc3339(text).ok());
@@ -37,9 +38,10 @@ impl Disasters<'_, '_> {
         Ok(())
     }
 
-    pub(super) fn restore_random_times(&mut self) -> Result<(), DrillError> {
+    /// Restores each queue to one of these times that is within the restore window.
+    pub(super) fn restore_random_times(&mut self, times: RangeInclusive<u64>) -> Result<(), DrillError> {
         for queue in Queue::ALL {
-            let window = self.window_start(now())..self.point + 1;
+            let window = self.window_start(now()).max(*times.start())..times.end() + 1;
             let Some(expected) = self.histories[queue as usize].choose(&window, &mut self.random) else { continue };
             match self.restore(queue, &expected)? {
                 Ok(()) => {}

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 
 use super::Disasters;
+use super::history::TOLERANCE;
 use super::queues::Queue;
 use crate::chaos::archive::SETTLE_MARGIN;
 use crate::chaos::ledger::now;
@@ -152,7 +153,7 @@ impl Disasters<'_, '_> {
     fn jump_clocks(&mut self, seconds: i64) -> Result<(), DrillError> {
         let wrong_time = || now().saturating_add_signed(seconds * 1000);
         // A time that the cluster skips or passes twice has no single state.
-        let ambiguous_since = self.point.min(wrong_time() - SETTLE_MARGIN);
+        let ambiguous_since = (self.point + TOLERANCE).min(wrong_time() - SETTLE_MARGIN);
         let all = self.site().names();
         self.on_each(&all, |node| Fault::Jump(node, seconds))?;
         self.chaos.pause(REACTION_TIME)?;
