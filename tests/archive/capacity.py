@@ -35,23 +35,13 @@ def erase(disk: pathlib.Path) -> None:
             path.unlink()
 
 
-def time_first_delivery(client: Node, leader: Node, size: int) -> float:
-    """The seconds from the election of a successor of the leader, which was just killed, to the first delivery."""
-    killed = elected = time.monotonic()
-
-    def is_elected() -> bool:
-        nonlocal elected
-        asked = time.monotonic()
-        if client.queue(QUEUE)["leader"] not in (leader.name, None):
-            return True
-        elected = asked
-        return False
-
-    eventually("another leader", is_elected)
+def time_first_delivery(client: Node, size: int) -> float:
+    """The seconds until a successor of the leader, which was just killed, delivers."""
+    killed = time.monotonic()
     ranked.peek(client, QUEUE, size)
-    delivered = time.monotonic()
-    print(f"first delivery {delivered - killed:.1f} s after the kill, and at most {delivered - elected:.1f} s after the election", flush=True)
-    return delivered - elected
+    seconds = time.monotonic() - killed
+    print(f"first delivery {seconds:.1f} s after the kill", flush=True)
+    return seconds
 
 
 def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Namespace) -> None:
@@ -80,7 +70,7 @@ def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Nam
         report("offloaded")
         assert cluster.leader_of(QUEUE) is leader, "the leader has changed while the queue was filled"
         leader.kill()
-        first_delivery = time_first_delivery(client, leader, options.size) if options.ranked else 0
+        first_delivery = time_first_delivery(client, options.size) if options.ranked else 0
         await_loss(leader)
         restart(leader)
         report("leader killed")
@@ -111,7 +101,9 @@ def main() -> None:
         return
     # The alarm holds the publisher back whenever it outruns the uploads.
     alarm = f"alarms.disk-free-limit={options.disk_mb * 2 // 5}MB"
-    with S3() as s3, Cluster(LONG_LEASE, alarm, *s3.settings(endpoint=s3.endpoint, interval="5s")) as cluster:
+    # The first delivery may have to wait for the killed leader's lease.
+    lease = "cluster.lease=2s" if options.ranked else LONG_LEASE
+    with S3() as s3, Cluster(lease, alarm, *s3.settings(endpoint=s3.endpoint, interval="5s")) as cluster:
         with on_small_disks(cluster, options.disk_mb * MB) as disks:
             run(cluster, disks, options)
 
