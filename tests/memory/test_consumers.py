@@ -165,7 +165,7 @@ class StalledConsumers(unittest.TestCase):
     def check_mqtt(self, qos: int):
         def stall(number):
             client = self.connect(clients.Mqtt)
-            client.connect(f"{qos}-{number}", is_clean=qos == 0)
+            client.connect(f"{qos}-{number}", is_clean=True)
             client.send(0x82, b"\0\1\0\5%05d" % number + bytes([qos]))
             client.read(5)
             return client

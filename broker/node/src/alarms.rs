@@ -57,6 +57,11 @@ pub(super) async fn watch(
     let mut own: Vec<String> = Vec::new();
     loop {
         let mut resources = measure(&limits.borrow_and_update().clone(), &data);
+        // Freed memory must not block publishers.
+        if resources.memory_used > resources.memory_limit {
+            warren_allocator::purge();
+            resources.memory_used = resident().unwrap_or(0);
+        }
         // No other node can take over from a lone one, so publishers must not use up its reserve, whatever the limit.
         if resources.disk_free == 0 && membership.nodes().len() <= 1 {
             resources.disk_free_limit = resources.disk_free_limit.max(1);

@@ -108,6 +108,7 @@ pub(super) async fn assemble(
         policy_file,
         registry: Arc::default(),
         max_connections: client_settings.max_connections,
+        buffers: memory::SizedBuffers::new(&config, &memory),
         memory,
         other_password_hash: OnceLock::new(),
         names,

@@ -27,7 +27,9 @@ pub(super) async fn open(
     let data = &config.node.data;
     let segment_bytes = config.node.segment_size.get();
     let options = Options { segment_bytes, open_files: files, keeps_reserve: true, ..Options::new(&config.node.name) };
-    let options = memory::fit_store(options, &memory::budget(config));
+    let budget = memory::budget(config);
+    memory::fit_allocator(&budget);
+    let options = memory::fit_store(options, &budget);
     loop {
         // The store reports a failure, with advice.
         let _ = data_directory::create(data);

@@ -61,6 +61,7 @@ pub(super) struct Node {
     pub(super) config: Config,
     pub(super) memory: warren_memory::Budget,
     pub(super) spool: warren_broker::storage::spool::Spool,
+    pub(super) buffers: crate::memory::SizedBuffers,
     pub(super) database: Arc<Database>,
     pub(super) membership: Membership,
     pub(super) shards: Shards,
@@ -374,6 +375,7 @@ impl Cluster for Node {
     }
 
     fn stats(&self) -> NodeStats {
+        self.links.get().into_iter().for_each(|links| self.buffers.measure(links));
         let lease_extension = Duration::from_micros(self.membership.state().lease_extension().awaited);
         let protocols = self.registry.counters();
         let counters: Counters = protocols.values().copied().sum();

@@ -11,6 +11,9 @@ use crate::alarms;
 /// Each shard may exceed its shares by one message, so a node has at most one shard for this many bytes of its budget.
 const BYTES_PER_SHARD: usize = 96 << 20;
 
+/// The state of an unacknowledged message on its leader and its consumer's node, including the tables' spare capacity.
+const BYTES_PER_UNACKED: usize = 256;
+
 /// Creates the spool for the output of slow clients. It leaves the free space that the disk alarm protects.
 pub(super) fn spool(config: &Config, budget: &Budget) -> Spool {
     let min_free = alarms::measure(&config.alarms, &config.node.data).disk_free_limit;
@@ -38,8 +41,17 @@ pub(super) fn fit_shards(settings: warren_shard::Settings, count: usize, memory:
         shard_cache: settings.shard_cache.min(share(Purpose::Caches)),
         shard_tails: settings.shard_tails.min(share(Purpose::Tails)),
         shard_copies: settings.shard_copies.min(share(Purpose::Copies)),
+        shard_unacked: (memory.limit() / 2 / count / BYTES_PER_UNACKED) as u64,
         burst_bytes: settings.burst_bytes.min(share(Purpose::Deliveries)),
         ..settings
+    }
+}
+
+/// Trades speed for memory in the store's allocator, if the blocks that it retains would matter.
+pub(super) fn fit_allocator(memory: &Budget) {
+    const SMALL_BUDGET_BYTES: usize = 1 << 30;
+    if memory.limit() <= SMALL_BUDGET_BYTES {
+        warren_allocator::return_large_blocks();
     }
 }
 

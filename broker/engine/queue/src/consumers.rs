@@ -129,6 +129,8 @@ struct Links {
 #[serde(bound(deserialize = "K: Deserialize<'de> + Eq + Hash"))]
 pub(crate) struct Consumers<K> {
     window: Window,
+    /// A limit on unacknowledged messages that applies to each consumer besides its prefetch.
+    pub(crate) max_unacked: Option<u32>,
     slots: Vec<Option<Holder<K>>>,
     free: Vec<u32>,
     by_key: FxHashMap<K, u32>,
@@ -161,6 +163,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     pub(crate) fn new(window: Window) -> Self {
         Self {
             window,
+            max_unacked: None,
             slots: Vec::new(),
             free: Vec::new(),
             by_key: FxHashMap::default(),

@@ -20,15 +20,17 @@ pub(crate) struct Budget {
     pub(crate) lanes: Lanes,
 }
 
-/// The bytes that queues hold besides their caches.
+/// The memory that queues hold besides their caches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Held {
-    /// Unapplied entries, and messages about an epoch that the catalog does not show yet.
+    /// Bytes of unapplied entries, and of messages about an epoch that the catalog does not show yet.
     pub(crate) tail: usize,
-    /// Messages that the mover has.
+    /// Bytes of messages that the mover has.
     pub(crate) moving: usize,
-    /// Deliveries that wait for this node's lease.
+    /// Bytes of deliveries that wait for this node's lease.
     pub(crate) parked: usize,
+    /// The number of messages that consumers hold.
+    pub(crate) unacked: u64,
 }
 
 impl Budget {
@@ -38,6 +40,7 @@ impl Budget {
         self.held.tail = self.held.tail - part.tail + new.tail;
         self.held.moving = self.held.moving - part.moving + new.moving;
         self.held.parked = self.held.parked - part.parked + new.parked;
+        self.held.unacked = self.held.unacked - part.unacked + new.unacked;
         *part = new;
     }
 

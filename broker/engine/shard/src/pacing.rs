@@ -14,6 +14,9 @@ use crate::cluster::Cluster;
 /// A queue is light while its unanswered bytes are at most this fraction of the limit.
 const LIGHT_DIVISOR: usize = 64;
 
+/// A queue at the front of a line may send this fraction of the limit, so that its small publishes share an entry.
+const QUANTUM_DIVISOR: usize = 16;
+
 /// A class of queues with its own limit and line, so that it never waits for the other classes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Lane {
@@ -35,6 +38,10 @@ impl Lane {
         let limit = if self == Self::Heavy { share } else { share / 4 };
         limit.max(1)
     }
+
+    fn quantum(self, cluster: &Cluster) -> usize {
+        self.limit(cluster) / QUANTUM_DIVISOR
+    }
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +50,7 @@ struct Line {
     sent: usize,
     /// The bytes that queues from the line will send in this turn.
     promised: usize,
-    /// The queues that wait for room, each with the size of its next publish.
+    /// The queues that wait for room, each with the bytes that it may send when it is called.
     waiting: VecDeque<(QueueId, usize)>,
 }
 
@@ -72,12 +79,12 @@ impl Lanes {
         Lane::ALL.into_iter().find(|lane| !self.0[*lane as usize].waiting.is_empty() && self.has_room(*lane, cluster))
     }
 
-    /// Takes the first queue from a lane's line, and keeps room for it until the end of the turn.
-    pub(crate) fn call_next(&mut self, lane: Lane) -> Option<QueueId> {
+    /// Takes the first queue from a lane's line, and keeps its bytes free until the end of the turn.
+    pub(crate) fn call_next(&mut self, lane: Lane) -> Option<(QueueId, usize)> {
         let line = self.line(lane);
         let (queue, bytes) = line.waiting.pop_front()?;
         line.promised += bytes;
-        Some(queue)
+        Some((queue, bytes))
     }
 
     pub(crate) fn end_turn(&mut self) {
@@ -91,8 +98,8 @@ enum Place {
     #[default]
     None,
     Waiting(Lane),
-    /// It may send its next publish.
-    Called,
+    /// It may send this many bytes ahead of the line.
+    Called(usize),
 }
 
 /// One queue's use of the lanes.
@@ -121,9 +128,13 @@ impl Pacing {
             Lane::Heavy
         };
         let is_free = lanes.line(lane).waiting.is_empty() && lanes.has_room(lane, cluster);
-        if !is_free && self.place != Place::Called {
+        let left = match self.place {
+            Place::Called(allowed) => allowed.checked_sub(bytes),
+            Place::None | Place::Waiting(_) => None,
+        };
+        if !is_free && left.is_none() {
             if self.place != Place::Waiting(lane) {
-                lanes.line(lane).waiting.push_back((queue, bytes));
+                lanes.line(lane).waiting.push_back((queue, bytes.max(lane.quantum(cluster))));
             }
             self.place = Place::Waiting(lane);
             self.has_waited = true;
@@ -136,14 +147,20 @@ impl Pacing {
         lanes.line(lane).sent += sent;
         self.lane = lane;
         self.sent = sent;
-        self.place = Place::None;
+        self.place = left.map_or(Place::None, Place::Called);
         true
     }
 
+    /// The queue has no more publishes to send.
+    #[inline]
+    pub(crate) fn leave_line(&mut self) {
+        self.place = Place::None;
+    }
+
     /// The queue has reached the front of this lane's line.
-    pub(crate) fn call(&mut self, lane: Lane) {
+    pub(crate) fn call(&mut self, lane: Lane, bytes: usize) {
         if self.place == Place::Waiting(lane) {
-            self.place = Place::Called;
+            self.place = Place::Called(bytes);
         }
     }
 

@@ -53,6 +53,8 @@ pub struct Settings {
     pub shard_tails: usize,
     /// Bytes of unanswered publishes that this shard and its counterparts on the other nodes pass to leaders.
     pub shard_copies: usize,
+    /// The number of unacknowledged messages in the queues of the shard beyond which consumers get a small prefetch.
+    pub shard_unacked: u64,
     /// Bytes that one stream sends to all of its readers in one turn.
     pub burst_bytes: usize,
     /// The size of one read of the log for deliveries, in bytes.
@@ -103,6 +105,7 @@ impl Settings {
             shard_cache: 64 << 20,
             shard_tails: 256 << 20,
             shard_copies: 256 << 20,
+            shard_unacked: u64::MAX,
             burst_bytes: 64 << 20,
             read_bytes: 256 << 10,
             transfer_messages: 1_024,

@@ -55,7 +55,14 @@ impl Chunks {
 
     /// Keeps the undelivered messages within the memory budget. Call it at the end of a turn.
     pub(crate) fn limit<'a>(&mut self, spool: impl FnOnce() -> &'a Spool) {
-        self.messages.limit(spool);
+        match &mut self.unpacker {
+            Some(unpacker) => {
+                let spool = spool();
+                unpacker.limit(spool);
+                self.messages.limit(|| spool);
+            }
+            None => self.messages.limit(spool),
+        }
         // It shares its allocation with the converted messages.
         self.scratch = BytesMut::new();
     }

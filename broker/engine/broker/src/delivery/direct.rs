@@ -5,7 +5,7 @@
 //! `reply-to`. A message that is published to an address through the default exchange is a reply.
 //!
 //! Replies are never stored. As in RabbitMQ, a reply is lost if the requester is gone, the link breaks, or the
-//! requester does not read. Each connection has a bounded buffer for replies.
+//! requester does not read. Each connection and each link has a bounded buffer for replies.
 
 use std::fmt;
 use std::sync::Arc;
@@ -222,7 +222,7 @@ impl Direct {
             }
         }
         for (node, messages) in remote {
-            if let Some(link) = state.links.get(&node) {
+            if let Some(link) = state.links.get(&node).filter(|link| link.has_room_for_replies()) {
                 link.send_direct(messages);
             }
         }

@@ -32,6 +32,8 @@ use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, Weight, frames, grpc};
 const STALL_TIMEOUT_MS: u64 = 10_000;
 /// The slowest supported network, in bytes per millisecond. It determines the transfer time of a turn.
 const MIN_BYTES_PER_MS: usize = 1_000;
+/// Direct replies have no backpressure, so they are dropped beyond this multiple of the budget.
+const REPLY_BUDGET_FACTOR: usize = 4;
 /// The hard limit of a send queue, as a multiple of the budget.
 const MAX_BUDGET_FACTOR: usize = 16;
 
@@ -98,6 +100,10 @@ impl LinkHandle {
     /// Whether more than [`LinkConfig::budget`] is queued for the peer.
     pub(crate) fn is_over_budget(&self) -> bool {
         self.waiting() > self.waiting.budget
+    }
+
+    pub(crate) fn has_room_for_replies(&self) -> bool {
+        self.waiting() / REPLY_BUDGET_FACTOR <= self.waiting.budget
     }
 
     /// Accounts for the deliveries that are queued for the peer.

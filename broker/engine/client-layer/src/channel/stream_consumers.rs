@@ -204,6 +204,7 @@ impl Channel {
             self.on_arrival(ctx, sink, arrival);
         }
         if let Some(reader) = self.streams.consumers.get_mut(&consumer) {
+            reader.unpacker.iter_mut().for_each(|unpacker| unpacker.limit(ctx.claim_spool()));
             reader.unpacked.limit(|| ctx.claim_spool());
             reader.stored.limit(|| ctx.claim_spool());
         }

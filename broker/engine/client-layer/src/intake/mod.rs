@@ -9,6 +9,7 @@
 //!   does not depend on an announced size, because some protocols have none. The unused part is returned.
 //! - Incomplete messages can fill the pool, so one connection at a time may *overdraw* it to complete its messages.
 //! - While others wait, a slow client loses its credit, and a stalled client is disconnected.
+//! - A connection whose confirms are *overdue* moves to another pool, and is not read until it gets one.
 
 mod pools;
 #[cfg(test)]
@@ -35,6 +36,8 @@ pub const ALLOWANCE: usize = 32 << 10;
 /// While others wait, an incomplete message must grow by an eighth within this time. See [`is_stalled`].
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Confirms are overdue when others have waited for their memory for this long.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// The smallest limit of a read, in bytes.
 const MIN_READ: usize = 2 << 10;
 /// The memory that tiny messages can take, as a multiple of their size on the wire.
@@ -105,6 +108,10 @@ struct Holding {
     /// The time for which others have waited for this client, and the bytes that it has sent meanwhile.
     watched: Duration,
     progress: usize,
+    /// The time for which others have waited since the last confirm.
+    unanswered: Duration,
+    /// Whether `reservation` is from the pool for overdue connections.
+    is_overdue: bool,
 }
 
 struct Overdraft {
@@ -117,6 +124,11 @@ impl Intake {
     /// Charges the load after a turn. `buffer` is the read buffer, which may be replaced by a smaller one.
     #[inline]
     pub(crate) fn settle(&mut self, pools: &InputPools, load: Load, buffer: &mut BytesMut) {
+        if let Some(holding) = &mut self.holding
+            && load.unconfirmed < self.load.unconfirmed
+        {
+            holding.resume(pools);
+        }
         self.load = load;
         if self.holding.is_some() || !self.is_light() {
             self.settle_excess(pools, buffer);
@@ -163,7 +175,9 @@ impl Intake {
     #[inline]
     pub(crate) fn admit(&mut self, cx: &mut Context<'_>, pools: &InputPools) -> Option<Read> {
         let is_unrestricted = self.holding.as_ref().is_none_or(|it| it.credit == 0 && it.request.is_none());
-        let read = if is_unrestricted && !pools.has_pressure() {
+        let read = if self.holding.as_ref().is_some_and(|it| it.is_overdue) {
+            None
+        } else if is_unrestricted && !pools.has_pressure() {
             Some(Read { max_bytes: pools.publishes.limit() / (2 * MAX_EXPANSION), is_frugal: false })
         } else {
             self.admit_under_pressure(cx, pools).map(|max_bytes| Read { max_bytes, is_frugal: true })
@@ -256,6 +270,9 @@ impl Intake {
         if std::mem::take(&mut holding.recent) < MIN_PROGRESS {
             holding.credit = holding.credit.min(ALLOWANCE);
         }
+        if self.load.unconfirmed >= ALLOWANCE {
+            holding.check_confirms(pools);
+        }
         let held = self.load.incomplete + self.load.deferred;
         if held <= ALLOWANCE || pools.publishes.waiters() == 0 || !is_stalled(held, holding.progress) {
             holding.watched = Duration::ZERO;
@@ -292,7 +309,40 @@ impl Holding {
             recent: 0,
             watched: Duration::ZERO,
             progress: 0,
+            unanswered: Duration::ZERO,
+            is_overdue: false,
         })
+    }
+
+    /// Keeps the publishes to an unavailable queue from blocking those to other queues.
+    fn check_confirms(&mut self, pools: &InputPools) {
+        let bytes = self.reservation.bytes();
+        let do_others_wait = pools.publishes.waiters() > usize::from(self.request.is_some());
+        if self.is_overdue {
+            if !do_others_wait && pools.publishes.used() + bytes < pools.publishes.limit() / 2 {
+                self.resume(pools);
+            }
+        } else if do_others_wait {
+            self.unanswered += PRESSURE_CHECK;
+            if self.unanswered >= OVERDUE_AFTER
+                && let Some(reservation) = pools.overdue.try_reserve(bytes)
+            {
+                self.reservation = reservation;
+                self.is_overdue = true;
+                self.credit = 0;
+                self.request = None;
+                self.overdraft = None;
+            }
+        }
+    }
+
+    /// Restarts the wait for confirms, and returns to the pool for publishes.
+    #[inline]
+    fn resume(&mut self, pools: &InputPools) {
+        self.unanswered = Duration::ZERO;
+        if std::mem::take(&mut self.is_overdue) {
+            self.reservation = pools.publishes.charge(self.reservation.bytes());
+        }
     }
 }
 

@@ -21,6 +21,8 @@ pub struct InputPools {
     pub(crate) fanouts: Pool,
     /// The publishes of open transactions. Only their clients can free them, so nothing waits for this pool.
     pub(crate) transactions: Pool,
+    /// The input of connections whose confirms are overdue. Nothing waits for this pool either.
+    pub(super) overdue: Pool,
     overdraft: Arc<Semaphore>,
 }
 
@@ -40,6 +42,7 @@ impl InputPools {
             fanouts: Pool::new(publishes.limit() / 2),
             // Larger transactions would raise the memory alarm, which blocks their commits.
             transactions: Pool::new(budget.limit()),
+            overdue: Pool::new(publishes.limit() * 2),
             overdraft: Arc::new(Semaphore::new(1)),
             publishes,
         }

@@ -145,3 +145,24 @@ fn a_large_read_buffer_is_charged_and_given_up_under_pressure() {
     assert_eq!(pools.publishes.used(), others.bytes());
     assert!(buffer == b"rest"[..] && buffer.capacity() < ALLOWANCE);
 }
+
+#[test]
+fn overdue_publishes_make_room_for_others_up_to_a_limit() {
+    let pools = pools();
+    let mut stuck = Vec::new();
+    for makes_room in [true, true, false] {
+        let mut holder = Client::holding(&pools, Load { unconfirmed: 9 * MIB, ..Load::default() });
+        let mut waiter = Client::default();
+        assert!(!waiter.read_to(&pools, MIB));
+        holder.check_for(&pools, OVERDUE_AFTER, false).unwrap();
+        assert_eq!(waiter.read_to(&pools, MIB), makes_room);
+        assert_eq!(holder.read(&pools, 1), 0);
+        stuck.push(holder);
+    }
+    for client in &mut stuck {
+        client.load = Load::default();
+        client.settle(&pools);
+        assert_eq!(client.read(&pools, 1), 1);
+    }
+    assert_eq!(pools.overdue.used(), 0);
+}

@@ -183,3 +183,28 @@ async fn a_consumer_gets_the_records_of_batches_within_its_prefetch() {
         assert_eq!(client.outputs(1).await, [Output::Delivered(tag + 2, body.into())]);
     }
 }
+
+#[test]
+fn a_batch_whose_consumer_waits_is_charged_or_unpacked_again() {
+    use warren_broker::storage::spool::Spool;
+    use warren_memory::Pool;
+
+    use crate::streams::{Selection, Unpacker};
+
+    const RECORD: usize = 1 << 20;
+    let mut builder = Builder::new(0);
+    (0..14).for_each(|nth| builder.push(nth, 0, None, Some(&vec![0; RECORD]), &[]));
+    let batch = warren_convert::kafka::message(&builder.finish(Compression::None), 0, "s");
+    for (limit, is_kept) in [(RECORD, false), (1_000 * RECORD, true)] {
+        let spool = Spool::new(Pool::new(limit), &std::env::temp_dir(), 0);
+        let mut unpacker = Unpacker::new(Offset(5), batch.clone());
+        let mut offsets = Vec::new();
+        while !unpacker.is_done() {
+            let part = unpacker.next_part(&Selection::default(), |_, error| unreachable!("{error}"));
+            offsets.extend(part.iter().map(|(offset, _)| offset.0));
+            unpacker.limit(&spool);
+            assert_eq!(spool.pool().used() >= 14 * RECORD, is_kept);
+        }
+        assert_eq!(offsets, Vec::from_iter(5..19));
+    }
+}

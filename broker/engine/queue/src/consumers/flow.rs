@@ -31,6 +31,12 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         self.change(key, |consumer| consumer.share = share);
     }
 
+    /// A consumer that is waiting already gets one more message under a lower limit.
+    pub(crate) fn set_max_unacked(&mut self, max: Option<u32>) {
+        self.max_unacked = max;
+        (0..self.slots.len() as u32).for_each(|slot| self.enter_rotation(slot));
+    }
+
     pub(crate) fn change_credit(&mut self, key: &K, change: impl FnOnce(&mut Credit)) {
         self.change(key, |consumer| change(&mut consumer.credit));
     }

@@ -103,6 +103,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let room = !consumer.suspended
             && consumer.unwritten.len() < window.messages
             && consumer.unwritten_bytes < window.bytes
+            && self.max_unacked.is_none_or(|max| holder.held < max)
             && !consumer.is_full(holder.held);
         if room && consumer.ticket.is_none() {
             let ticket = self.next_ticket;

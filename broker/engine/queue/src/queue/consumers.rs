@@ -50,6 +50,17 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         self.consumers.keys()
     }
 
+    /// Limits the unacknowledged messages of each consumer, whatever its prefetch.
+    pub fn set_max_unacked(&mut self, max: Option<u32>) {
+        self.consumers.set_max_unacked(max);
+    }
+
+    /// See [`Self::set_max_unacked`].
+    #[must_use]
+    pub fn max_unacked(&self) -> Option<u32> {
+        self.consumers.max_unacked
+    }
+
     /// A consumer that has room: the next one without a selector, or else one with a selector.
     #[must_use]
     pub fn next_consumer(&self) -> Option<K> {

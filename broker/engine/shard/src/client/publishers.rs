@@ -303,6 +303,10 @@ impl Publishers {
             let Some(publisher) = self.sessions.get_mut(&session) else { continue };
             let Answers { confirmed, full, unavailable, missed } = std::mem::take(&mut publisher.answers);
             let over = publisher.closed && publisher.pending.is_empty();
+            if publisher.pending.is_empty() {
+                // Each channel has a session in every queue that it publishes to, so idle ones must keep no capacity.
+                publisher.pending = VecDeque::new();
+            }
             if !confirmed.is_empty() {
                 replies.push((session.connection, session.channel, ToChannel::Confirmed(queue, confirmed)));
             }

@@ -42,7 +42,10 @@ impl QueueClient {
                 self.is_held_up = true;
                 self.out.drain(..first).collect()
             }
-            None => std::mem::take(&mut self.out),
+            None => {
+                self.pacing.leave_line();
+                std::mem::take(&mut self.out)
+            }
         }
     }
 

@@ -28,8 +28,9 @@ impl LocalQueue {
             tail += copy.replica.tail_bytes();
         }
         let moving = self.leader().map_or(0, Leader::moving_bytes);
+        let unacked = self.leader().map_or(0, Leader::unacked);
         let parked = self.parked.iter().map(body_bytes).sum();
-        budget.update(&mut self.held, Held { tail, moving, parked });
+        budget.update(&mut self.held, Held { tail, moving, parked, unacked });
         if !self.is_caching && self.leading.as_ref().is_some_and(LeaderSide::has_cache) {
             self.is_caching = true;
             budget.caching.insert(self.queue);

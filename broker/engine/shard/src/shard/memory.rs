@@ -20,10 +20,10 @@ impl Shard {
     /// Gives a turn to the queues whose waiting publishes have room now.
     pub(super) fn resume_publishes(&mut self, effects: &mut Effects) {
         while let Some(lane) = self.budget.lanes.ready(&self.cluster)
-            && let Some(queue) = self.budget.lanes.call_next(lane)
+            && let Some((queue, bytes)) = self.budget.lanes.call_next(lane)
         {
             self.with_existing(queue, effects, |local, _| {
-                local.client_mut().into_iter().for_each(|client| client.pacing.call(lane));
+                local.client_mut().into_iter().for_each(|client| client.pacing.call(lane, bytes));
             });
         }
     }

@@ -33,7 +33,13 @@ struct Node {
 impl Node {
     fn new(queues: u64, rules: &Rules) -> Self {
         let limit = 3 * LARGE;
-        let settings = Settings { shard_copies: limit, shard_cache: limit, burst_bytes: limit, ..crate::settings() };
+        let settings = Settings {
+            shard_copies: limit,
+            shard_cache: limit,
+            burst_bytes: limit,
+            shard_unacked: 400,
+            ..crate::settings()
+        };
         let mut node = Self {
             shard: Shard::new(ME, settings),
             now: Moment(SECOND),
@@ -108,9 +114,9 @@ impl Node {
         self.turn(queues.map(|queue| Input::Local(QueueId(queue), publish.clone())));
     }
 
-    fn consume(&mut self, queue: u64) {
+    fn consume(&mut self, queue: u64, prefetch: u32) {
         let key = ConsumerKey { process: ME, connection: 1, channel: 1, number: queue };
-        let spec = Box::new(ConsumerSpec { prefetch: 1, ..ConsumerSpec::new(key) });
+        let spec = Box::new(ConsumerSpec { prefetch, ..ConsumerSpec::new(key) });
         self.turn([Input::Local(QueueId(queue), Local::Consume { spec, cancel_on_failover: false })]);
         self.sync_all();
     }
@@ -177,7 +183,7 @@ fn the_caches_of_many_queues_stay_within_the_shards_limit() {
     let mut node = Node::new(30, &Rules::default());
     (0..2).for_each(|_| node.publish(1..=30, LARGE / 2));
     node.sync_all();
-    (1..=30).for_each(|queue| node.consume(queue));
+    (1..=30).for_each(|queue| node.consume(queue, 1));
     while !node.reads.is_empty() {
         node.answer_read();
         assert!(node.shard.memory_use().caches <= 3 * LARGE);
@@ -189,7 +195,7 @@ fn the_caches_of_many_queues_stay_within_the_shards_limit() {
 fn a_message_for_a_congested_outlet_waits_in_the_log() {
     let mut node = Node::new(1, &Rules::default());
     let outlet = Outlet::Clients(ME.node);
-    node.consume(1);
+    node.consume(1, 1);
     node.turn([Input::Congested(vec![outlet])]);
     node.publish(1..=1, LARGE);
     node.sync_all();
@@ -210,4 +216,27 @@ fn the_readers_of_one_page_are_served_in_bursts() {
         node.answer_read();
         assert_eq!(node.delivered(), served);
     }
+}
+
+#[test]
+fn consumers_get_a_small_prefetch_while_the_shard_has_too_many_unacknowledged_messages() {
+    let mut node = Node::new(2, &Rules::default());
+    (0..400).for_each(|_| node.publish(1..=2, 1));
+    node.sync_all();
+    let deliver = |node: &mut Node| {
+        for _ in 0..3 {
+            node.wait(1);
+            node.sync_all();
+            while !node.reads.is_empty() {
+                node.answer_read();
+            }
+        }
+        node.delivered()
+    };
+    node.consume(1, 0);
+    assert_eq!(deliver(&mut node), 400);
+    node.consume(2, 0);
+    assert_eq!(deliver(&mut node), 500);
+    node.turn([Input::Deleted(QueueId(1))]);
+    assert_eq!(deliver(&mut node), 800);
 }

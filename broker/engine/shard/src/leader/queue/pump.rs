@@ -43,6 +43,7 @@ impl Leader {
         auto_delete: bool,
     ) -> Option<CatalogRequest> {
         self.lifecycle.set_auto_delete(auto_delete);
+        self.shared.adjust_prefetch(budget, cluster);
         self.resume(log, cluster);
         self.take_over(log, budget, cluster).continue_value()?;
         self.retirement.before_dispatch(&mut self.shared, log).continue_value()?;

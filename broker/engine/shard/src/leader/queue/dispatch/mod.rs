@@ -64,14 +64,18 @@ pub(super) struct Dispatch {
 }
 
 impl Part for Dispatch {
-    fn wakeup(&self, Shared { queue, .. }: &Shared, _: Clock) -> Wakeup {
+    fn wakeup(&self, shared: &Shared, clock: Clock) -> Wakeup {
+        let queue = &shared.queue;
         let Self { recipients, browsers, sites, standings, watermark: _, scan: _, demand: _, tags: _ } = self;
         // A possible delivery may wait for the lease, whose renewal does not cause a turn.
         let may_deliver = queue.head().is_some() && (queue.has_room() || sites.have_room(queue))
             || sites.have_deliverable(queue)
             || browsers.is_some()
             || queue.is_selecting();
-        Wakeup::ticks_if(may_deliver).or_at(standings.due).or_at(recipients.review_due)
+        Wakeup::ticks_if(may_deliver)
+            .or_at(standings.due)
+            .or_at(recipients.review_due)
+            .or_at(shared.prefetch_check(clock.now))
     }
 
     fn disconnected(&mut self, disconnect: Disconnect<'_>, shared: &mut Shared) {
