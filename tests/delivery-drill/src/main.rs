@@ -1,6 +1,6 @@
 //! Tests the guarantee of `warren-client` under crashes: every committed row has exactly one effect, and there are no
 //! other effects. `drill` runs a small shop, whose processes are the subcommands `produce` and `consume`.
-//! docs/applications/delivery.md explains its report.
+//! docs/applications/delivery.md explains its report. The directory `faults` adds replicas, poolers and frozen relays.
 
 mod accounts;
 mod callbacks;
@@ -17,6 +17,7 @@ mod shop;
 use std::process::ExitCode;
 
 use clap::Parser;
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{MySqlPool, PgPool};
 
 use crate::shop::Error;
@@ -68,7 +69,11 @@ async fn open(url: &str) -> Result<Database, Error> {
     Ok(match url.strip_prefix("sqlite:") {
         Some(file) => Database::Sqlite(warren_client::Sqlite::open(file).await?),
         None if url.starts_with("mysql:") => Database::MySql(warren_client::MySql::new(MySqlPool::connect_lazy(url)?)),
-        None => Database::Postgres(warren_client::Postgres::new(PgPool::connect_lazy(url)?)),
+        None => {
+            // PgBouncer rejects this startup parameter.
+            let options = url.parse::<PgConnectOptions>()?.extra_float_digits(None);
+            Database::Postgres(warren_client::Postgres::new(PgPool::connect_lazy_with(options)))
+        }
     })
 }
 
