@@ -66,7 +66,12 @@ class WithDirectory(unittest.TestCase):
         down = now()
         shutil.rmtree(lost.directory / "data")
         cluster.up()
-        eventually("elected", lambda: node.attempt("queues", "elect", "--unclean", "lone") and node.queue("lone")["unclean"], interval=1)
+
+        def elect() -> dict | None:
+            node.attempt("queues", "elect", "--unclean", "lone")
+            return node.queue("lone").get("unclean")
+
+        eventually("elected", elect, interval=1)
         publish(node, "lone", [9])
         return down
 
