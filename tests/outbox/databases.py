@@ -96,6 +96,8 @@ class MySqlProtocol(Server):
     def __init__(self):
         super().__init__()
         self.options = ["--no-defaults", f"--datadir={self.directory}/data", "--performance-schema=0", *["--user=root"] * IS_ROOT]
+        # A server that starts deletes the temporary tables of all others in that directory.
+        self.options.append(f"--tmpdir={self.directory}")
 
     def start(self, server: str, client: str, *options: str) -> None:
         socket = f"--socket={self.directory}/socket"

@@ -142,7 +142,7 @@ class AnyDatabase:
         self.assertEqual(oldest["code"], 503)
         eventually("health", lambda: {"code": 200, "sending": 0, "counts-capped": False}.items() <= relay.health().items())
         peak = int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{relay.process.pid}/status").read_text())[1]) << 10
-        print(f"{self.server.__name__}: {confirmed()} messages in {elapsed:.0f} s, within {peak >> 20} MiB")
+        print(f"{self.server.__name__}: {confirmed()} messages in {elapsed:.0f} s, within {peak >> 20} MiB", flush=True)
         self.assertLess(peak, MAX_MEMORY)
 
     def test_health_reads_the_timestamp_of_an_invalid_row(self):

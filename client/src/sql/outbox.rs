@@ -209,7 +209,9 @@ impl<D: Dialect> Store for D {
     async fn summary(&self, outbox: &str, has_groups: bool) -> Result<Summary, DatabaseError> {
         let in_outbox = in_outbox::<D>(outbox);
         let group = if has_groups { "message_group" } else { "''" };
-        let rows = format!("select number, status, reason, {group} as name from warren_outbox where {in_outbox}");
+        // MariaDB would write a subquery with an unlimited text to disk.
+        let columns = format!("number, status, substr(reason, 1, {}) as reason, {group} as name", UNROUTABLE.len() + 1);
+        let rows = format!("select {columns} from warren_outbox where {in_outbox}");
         // Rows that wait for a retry have the latest times, so they are counted first.
         let sql = format!(
             "select {counts}, count(distinct case when name > '' and {HAS_FAILED} then name end), min(number), max(number) \
