@@ -91,7 +91,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--ranked", action="store_true", help="use a TTL, priorities and groups, and time the first delivery")
     parser.add_argument("--backlog-mb", type=int, help="ten times the disk by default")
-    parser.add_argument("--disk-mb", type=int, default=1_000, help="per node")
+    parser.add_argument("--disk-mb", type=int, default=1_000, help="per node; at least 600, or 300 with --ranked")
     parser.add_argument("--memory-mib", type=int, default=300, help="the limit for each node's peak resident memory")
     parser.add_argument("--size", type=int, default=10_000, help="of a message, in bytes")
     options = parser.parse_args()
@@ -99,8 +99,10 @@ def main() -> None:
     if not has_mount_namespaces():
         skipped("archive/capacity.py", "this system has no mount namespaces")
         return
-    # The alarm holds the publisher back whenever it outruns the uploads.
-    alarm = f"alarms.disk-free-limit={options.disk_mb * 2 // 5}MB"
+    # The alarm holds the publisher back whenever it outruns the uploads. The ranked queue's publisher is slower,
+    # and needs less headroom. The store's reserve and preallocated files would keep a small disk below a higher limit.
+    headroom = 0.2 if options.ranked else 0.4
+    alarm = f"alarms.disk-free-limit={int(options.disk_mb * headroom)}MB"
     # The first delivery may have to wait for the killed leader's lease.
     lease = "cluster.lease=2s" if options.ranked else LONG_LEASE
     with S3() as s3, Cluster(lease, alarm, *s3.settings(endpoint=s3.endpoint, interval="5s")) as cluster:
