@@ -169,6 +169,8 @@ class Clocks(WithDirectory):
     def test_an_error_between_two_rounds_is_reported(self) -> None:
         interval = 15
         node = self.start_with_clock(interval)
+        # The first rounds of a process are more frequent.
+        await_restorable(node, interval)
         for error, number in ((interval, 0), (0, None)):
             set_clock_error(node, error)
             # The node notices a jump within about two seconds, and no request shows its time.

@@ -14,7 +14,7 @@ use warren_bucket::Bucket;
 use warren_bucket::keys::cluster_directory;
 use warren_http_client::model::{ArchiveNodeRow, ArchiveProof, ArchiveView, StalledQueue};
 use warren_membership::{Membership, clock};
-use warren_replication::types::{Process, QueueId};
+use warren_replication::types::{Moment, Process, QueueId};
 use warren_service::Cluster;
 
 use super::controller::{Controller, leaders};
@@ -163,8 +163,15 @@ impl RestorePoints {
         (self.archiver.settings().interval / 4).min(MAX_STEP)
     }
 
+    /// The time between two rounds. It is shorter at first, because the elections after a restart cost a round or two.
+    fn round_period(&self, started: Moment) -> Duration {
+        let interval = self.archiver.settings().interval;
+        let is_starting = clock::now().micros_since(started) < clock::micros(2 * interval);
+        if is_starting { (interval / 4).max(MAX_STEP).min(interval) } else { interval }
+    }
+
     async fn publish_heads(&self, bucket: &Bucket, shards: &Shards) {
-        let interval = millis(self.archiver.settings().interval);
+        let started = clock::now();
         let (mut heads, mut coverage) = (Heads::default(), Coverage { author: rand::random(), ..Coverage::default() });
         let (mut round, mut renewed, mut has_moved) = (0, clock::wall(), true);
         loop {
@@ -184,7 +191,7 @@ impl RestorePoints {
                 has_moved |= heads.update(queue, observed, clock::wall().max(steady_time));
             }
             coverage.current_at = earlier.min(self.archiver.status().current_at);
-            if std::mem::replace(&mut round, now / interval) == round {
+            if std::mem::replace(&mut round, now / millis(self.round_period(started))) == round {
                 continue;
             }
             if std::mem::take(&mut has_moved) || applied != coverage.applied {
@@ -219,7 +226,7 @@ impl RestorePoints {
         loop {
             // Only this process's memory has the jump until a round records it.
             tokio::select! {
-                () = clock::tick(self.archiver.settings().interval) => {}
+                () = clock::tick(self.round_period(started)) => {}
                 () = clock_jumped.notified() => {}
             }
             // By then, the reports of this interval have usually arrived.
