@@ -111,8 +111,11 @@ impl<S: Store> Shared<S> {
     pub(super) async fn begin_batch(&self, rows: Vec<VersionedRow>, send_timeout: Duration) -> Vec<Flight> {
         let deadline = Deadline::after(send_timeout);
         let mut flights = Vec::with_capacity(rows.len());
-        for row in rows {
-            flights.push(self.begin(row, None, deadline).await);
+        for versioned in rows {
+            // The fast path and the relay may both have claimed a row whose grace period is ending.
+            if self.window.admits(&versioned.row) {
+                flights.push(self.begin(versioned, None, deadline).await);
+            }
         }
         flights
     }

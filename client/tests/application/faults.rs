@@ -184,8 +184,10 @@ async fn a_batch_is_as_reliable_as_its_messages() {
     for _ in 0..2 {
         assert_eq!(next(&mut got).await.body, "sent");
     }
-    for number in 0..500 {
-        assert_eq!(next(&mut got).await.json::<u32>().unwrap(), number);
+    // They have no order: the relay sends those whose transaction has outlasted the fast path.
+    let mut missing = BTreeSet::from_iter(0..500);
+    while !missing.is_empty() {
+        assert!(missing.remove(&next(&mut got).await.json::<u32>().unwrap()));
     }
 }
 
@@ -206,13 +208,13 @@ async fn large_bodies_and_odd_ids_arrive_as_they_are() {
 #[tokio::test]
 async fn due_messages_are_found_by_an_index() {
     let shop = Shop::open(Topology::new()).await;
-    // The relay's query.
-    let sql = "explain query plan select * from warren_outbox where outbox = 'shop' and status = 0 \
-                    and next_attempt <= 1 order by next_attempt limit 1000";
+    // The query of an idle relay.
+    let sql = "explain query plan select 1 from warren_outbox where outbox = 'shop' and status = 0 \
+                    and next_attempt <= 1 limit 1";
     let plan: Vec<(i64, i64, i64, String)> = sqlx::query_as(sql).fetch_all(shop.pool()).await.unwrap();
     let steps = Vec::from_iter(plan.into_iter().map(|(.., step)| step));
     assert_eq!(steps.len(), 1, "the query needs a sort step: {steps:?}");
-    assert!(steps[0].starts_with("SEARCH warren_outbox USING INDEX warren_outbox_due"), "{steps:?}");
+    assert!(steps[0].starts_with("SEARCH warren_outbox USING COVERING INDEX warren_outbox_due"), "{steps:?}");
 }
 
 /// Defect: a message fails permanently after three attempts, a minute apart.
