@@ -21,6 +21,8 @@ pub(super) struct History {
     current: Option<Period>,
     /// The latest time at which an unrecorded change may have happened.
     interrupted_at: u64,
+    /// The times that a wrong clock has shown. A log cannot always tell them from the true ones.
+    repeated: Vec<Range<u64>>,
 }
 
 /// A time without loss, in which only recorded changes happen.
@@ -122,8 +124,16 @@ impl History {
         }
     }
 
+    /// Excludes the times that a wrong clock has shown, even if they are yet to come.
+    pub(super) fn exclude(&mut self, times: Range<u64>) {
+        self.repeated.push(times);
+    }
+
     /// `None` if the contents at that time are not determined.
     pub(super) fn expect(&self, time: u64) -> Option<Expectation> {
+        if self.repeated.iter().any(|times| times.contains(&time)) {
+            return None;
+        }
         self.ended.iter().chain(&self.current).find_map(|period| period.expect(time))
     }
 

@@ -152,8 +152,9 @@ impl Disasters<'_, '_> {
     /// Changes the queues while all clocks are wrong, and corrects the clocks.
     fn jump_clocks(&mut self, seconds: i64) -> Result<(), DrillError> {
         let wrong_time = || now().saturating_add_signed(seconds * 1000);
+        let first_shown = wrong_time() - SETTLE_MARGIN;
         // A time that the cluster skips or passes twice has no single state.
-        let ambiguous_since = (self.point + TOLERANCE).min(wrong_time() - SETTLE_MARGIN);
+        let ambiguous_since = (self.point + TOLERANCE).min(first_shown);
         let all = self.site().names();
         self.on_each(&all, |node| Fault::Jump(node, seconds))?;
         self.chaos.pause(REACTION_TIME)?;
@@ -163,7 +164,10 @@ impl Disasters<'_, '_> {
         self.chaos.pause(REACTION_TIME)?;
         self.interrupt(ambiguous_since);
         let expired = self.window_start(wrong_time());
-        self.histories.iter_mut().for_each(|history| history.expire(expired));
+        for history in &mut self.histories {
+            history.expire(expired);
+            history.exclude(first_shown..wrong_time() + SETTLE_MARGIN);
+        }
         Ok(())
     }
 }
