@@ -70,6 +70,7 @@ def kill_descendants() -> None:
 
 def supervise(seconds: float, command: list[str]) -> int:
     """Returns the exit status of the command, as a shell reports it."""
+    runner = os.getppid()
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     # The terminal sends Ctrl-C to the job too, which needs time to stop its nodes.
     signal.signal(signal.SIGINT, lambda *_: None)
@@ -96,6 +97,8 @@ def supervise(seconds: float, command: list[str]) -> int:
     if os.getsid(0) == os.getpid():
         # Ctrl-C does not reach another session, so the job's deadline comes when the runner exits.
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGALRM, 0, 0, 0)
+        if os.getppid() != runner and not is_late:
+            on_alarm()
     while (ended := os.wait())[0] != job.pid:
         pass
     signal.setitimer(signal.ITIMER_REAL, 0)
