@@ -12,10 +12,10 @@ use super::{Dialect, NO_TRANSACTION, hex, list};
 use crate::outbox::{DatabaseError, Outcome, Row, RowId, UnsafeSetup};
 
 /// The start of every request. An outbox is mostly empty, so its statistics would make the planner sort a sudden backlog
-/// for every page.
+/// or start parallel workers for every page.
 const PROLOGUE: &str = "set transaction isolation level read committed; set local lock_timeout = '5s'; \
                         set local enable_sort = off; set local jit = off; set local bytea_output = hex; \
-                        show transaction_read_only";
+                        set local max_parallel_workers_per_gather = 0; show transaction_read_only";
 /// Makes the commit wait for the disk, and returns no row.
 const SYNCHRONOUS: &str = "select where set_config('synchronous_commit', \
                            replace(current_setting('synchronous_commit'), 'off', 'local'), true) is null";
