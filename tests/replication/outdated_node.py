@@ -21,6 +21,7 @@ class OutdatedNode(unittest.TestCase):
         cls.node, _, cls.outdated = cls.cluster.nodes
 
     def setUp(self):
+        eventually("serving", lambda: all(node.status("GET", "/health") == 200 for node in self.cluster.nodes))
         self.current = self.enterContext(self.node.channel())
         self.channel = confirming(self.enterContext(self.outdated.connect()))
         self.queue = self._testMethodName

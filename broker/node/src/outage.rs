@@ -38,8 +38,14 @@ pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
     let (mut excluded_since, mut outage_since, mut logged, mut drops) = (None, None, None, times_dropped());
     let since = |before: Option<Instant>, now: bool| now.then(|| before.unwrap_or_else(Instant::now));
     let own: Arc<dyn Outage> = Arc::new(OutageOf(Arc::downgrade(&node)));
+    let grace = node.config.cluster.outage_grace.get();
     loop {
+        let checked_at = Instant::now();
         ticks.tick().await;
+        // A node that was paused for the whole grace period has had no chance to recover.
+        if checked_at.elapsed() > grace + INTERVAL {
+            outage_since = None;
+        }
         let exclusion = membership.exclusion();
         excluded_since = since(excluded_since, exclusion.is_some());
         *node.exclusion.lock() = exclusion.filter(|_| excluded_since.is_some_and(|it| it.elapsed() >= EXCLUDED_AFTER));
@@ -54,7 +60,7 @@ pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
             logged.clone_from(&outage);
         }
 
-        let (grace, has_alternative) = (node.config.cluster.outage_grace.get(), membership.may_serve_elsewhere());
+        let has_alternative = membership.may_serve_elsewhere();
         let is_over_grace = lasts(if has_alternative { grace } else { grace * NOWHERE_TO_GO });
         clients.set_outage((outage.is_some() && (has_alternative || is_over_grace)).then(|| Arc::clone(&own)));
         if let Some(reason) = outage.and_then(|_| own.reason()) {
