@@ -138,9 +138,13 @@ function archiveSection({ proof, latest_at: latest, stalled = [], stalled_queues
   const lines = [
     !proof && 'No restore proof yet.',
     proof?.error && `The restore proof failed for ${proof.point}: ${proof.error}`,
-    proof && !proof.error && `The restore proof passed for ${proof.point}; ${proof.verified_queues} of ${proof.queues} queues verified.`,
+    proof &&
+      !proof.error &&
+      `The restore proof passed for ${proof.point}; ${proof.verified_queues} of ${proof.queues} queues verified.`,
     stalledCount > 0 && latest && `Stalled queues: ${stalledCount}. All others are restorable up to ${latest}.`,
-    ...stalled.map((/** @type {any} */ it) => `${it.name} in ${it.vhost} is stalled at ${it.restorable_at ?? 'its first upload'}.`),
+    ...stalled.map(
+      (/** @type {any} */ it) => `${it.name} in ${it.vhost} is stalled at ${it.restorable_at ?? 'its first upload'}.`,
+    ),
   ];
   return h(
     'section',
