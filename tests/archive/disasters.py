@@ -8,7 +8,8 @@ import tempfile
 import time
 import unittest
 
-from tests.archive.backlogs import ALL, STREAM, await_restorable, consume, empty_caches, offload, publish
+import pika
+from tests.archive.backlogs import ALL, STREAM, await_restorable, body, consume, empty_caches, offload, publish
 from tests.archive.s3 import S3
 from tests.archive.test_restore import archive, drain, now, restore
 from tests.replication.stale_evidence import await_service, run_with_clock_error, set_clock_error
@@ -140,6 +141,79 @@ class Stalls(WithDirectory):
         self.assertEqual(done.returncode, 1, done)
         publish(node, "orders", [999])
         self.assertEqual(consume(node, "orders", len(ALL) + 1), [*ALL, 999])
+
+
+class LatePolicies(unittest.TestCase):
+    def test_a_policy_from_an_outage_counts_before_its_manifest(self) -> None:
+        s3 = self.enterContext(S3())
+        [node] = self.enterContext(Cluster(*s3.settings(), nodes=1)).nodes
+        node.declare("late")
+        archive(node, "^first")
+        with s3.outage():
+            node.put("/api/policies/%2F/late", {"pattern": "^late", "definition": {"archive": True}})
+            publish(node, "late", range(3))
+            at = now()
+        await_restorable(node)
+        done = node.attempt("restore", "--at", at, "--check")
+        self.assertIn("contains 3 messages" if done.returncode == 0 else "queue 'late' in vhost '/' is incomplete", done.stdout)
+
+
+class Copies(WithDirectory):
+    def setUp(self) -> None:
+        super().setUp()
+        [self.node] = self.start().nodes
+        archive(self.node)
+        publish(self.node, "first", [0])
+
+    def copy(self, queue: str, into: str, *options: str, status: int = 0) -> str:
+        await_restorable(self.node)
+        return restore(self.node, "latest", "--queue", queue, "--into", into, *options, status=status)
+
+    def test_a_copy_sends_no_notifications(self) -> None:
+        self.node.declare("outcomes")
+        with self.node.channel(confirm=True) as channel:
+            channel.basic_publish("", "first", body(1), pika.BasicProperties(headers={"x-notify": "outcomes"}))
+            self.copy("first", "past")
+            self.assertEqual([drain(self.node, queue) for queue in ("past", "first")], [[0, 1], [0, 1]])
+            notice = eventually("notified", lambda: channel.basic_get("outcomes", auto_ack=True)[1])
+            self.assertEqual(notice.headers["x-queue"], "first")
+            self.assertIsNone(channel.basic_get("outcomes")[0])
+
+    def test_a_policy_that_removes_messages_must_be_accepted(self) -> None:
+        for key, value in {"message-ttl": DAY * 1000, "dead-letter-exchange": "", "expires": DAY * 1000}.items():
+            self.node.put("/api/policies/%2F/past", {"pattern": "^past", "priority": 1, "definition": {key: value}})
+            self.assertIn(f"`{key}`", self.copy("first", "past", status=1))
+        self.assertIn("restored 1 of 1", self.copy("first", "past", "--messages-only"))
+        settings = {"prepared": {"exchange": "amq.direct", "check-queue": "first", "end": "rollback"}}
+        self.node.put("/api/policies/%2F/held", {"pattern": "^held", "priority": 1, "apply-to": "queues", "definition": {}, "settings": settings})
+        self.assertIn("`prepared`", self.copy("first", "held", status=1))
+
+    def test_names_that_are_in_use_or_reserved_are_reported(self) -> None:
+        self.node.declare("topic-0", STREAM)
+        with self.node.channel() as channel:
+            channel.exchange_declare("live", "fanout", durable=True)
+            channel.exchange_declare("topic", durable=True)
+            channel.queue_bind("topic-0", "topic", "0", {"x-stream-partition-order": 0})
+        self.assertIn("not a partitioned topic", self.copy("topic", "live", status=1))
+        self.assertIn("not a queue", self.copy("first", "topic-0", status=1))
+        self.assertIn("not a stream", self.copy("topic-0", "first", status=1))
+        self.assertIn("reserved", self.copy("first", "amq.past", status=2))
+        for _ in range(2):
+            self.copy("topic", "past-topic")
+        self.assertNotIn("already had", self.copy("first", "past"))
+        eventually("warned", lambda: "already had 1 message" in self.copy("first", "past"))
+
+    def test_a_virtual_host_must_be_in_the_backup_and_its_copy_needs_permissions(self) -> None:
+        backup = self.node.directory / "backup"
+        self.node.put("/api/vhosts/empty", {})
+        self.node.warren("backup", backup)
+        for options in ((), ("--into", "past")):
+            done = self.node.attempt("restore", backup, "--vhost", "typo", *options)
+            self.assertEqual(done.returncode, 1, done)
+            self.assertIn("does not contain vhost 'typo'", done.stderr)
+        done = self.node.attempt("restore", backup, "--vhost", "empty", "--into", "past")
+        self.assertEqual(done.returncode, 0, done)
+        self.assertIn("warren permissions set", done.stdout)
 
 
 class Clocks(WithDirectory):

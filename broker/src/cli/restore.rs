@@ -119,6 +119,13 @@ struct Selection {
     summary: Summary,
 }
 
+/// Whether the scope names a virtual host that the backup does not define.
+fn lacks_vhost(source: &dyn Files, scope: &Scope) -> Result<bool, CliError> {
+    let Some(vhost) = scope.vhost.as_deref() else { return Ok(false) };
+    let definitions = source.definitions()?;
+    Ok(!definitions["vhosts"].as_array().into_iter().flatten().any(|row| row["name"] == vhost))
+}
+
 fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection, CliError> {
     // A copy needs all partitions, and the archive may have messages that an existing partition has lost.
     let client = client.filter(|_| args.into.is_none() && args.from.is_some());
@@ -126,7 +133,8 @@ fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection
         let restore = restore_of(args, source, client, manifest);
         let skipped = restore.select(&mut manifest.queues, scope)?;
         let unread = restore.select_unread(std::mem::take(&mut manifest.unread), scope);
-        if scope.queue.is_some() && manifest.queues.is_empty() && skipped.is_empty() && unread.is_empty() {
+        let is_empty = manifest.queues.is_empty() && skipped.is_empty() && unread.is_empty();
+        if is_empty && (scope.queue.is_some() || lacks_vhost(source, scope)?) {
             let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
             return Err(CliError::Failed(format!("{origin} does not contain {scope}{hint}")));
         }
@@ -157,6 +165,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     if args.into.is_some() && args.into.as_ref() == args.queue.as_ref().or(args.vhost.as_ref()) {
         return Err(CliError::Usage("--into needs another name than the original's".to_owned()));
     }
+    if args.queue.is_some() && args.into.as_ref().is_some_and(|name| name.starts_with("amq.")) {
+        return Err(CliError::Usage("--into needs a name without the reserved prefix 'amq.'".to_owned()));
+    }
     let client = (!args.check).then(|| Client::new(&args.target));
     let Selection { mut source, mut manifest, origin, mut summary } = open(args, client.as_ref(), &scope)?;
     if let Some(into) = &args.into {
@@ -170,7 +181,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         restore.find_originals(&manifest.queues, &scope)?;
     }
     if let Some(client) = client.as_ref().filter(|_| !args.messages_only) {
-        summary.definitions = restore.restore_definitions(client, &scope)?;
+        summary.definitions = match args.into {
+            Some(_) => restore.declare_copy(client, &scope)?,
+            None => restore.restore_definitions(client, &scope)?,
+        };
     }
     let bar = bar();
     summary.queues = restore.run(&manifest.queues, args.jobs, &|messages| bar.inc(messages));

@@ -5,7 +5,7 @@
 //! - `save`, `restore`: the transfer from and to a cluster; `topics`: keeps partitions in their places
 //! - `records`: reads messages; `lock`: one backup at a time; `earlier`: fills gaps from the previous backup
 //! - `past`: presents a past state in a bucket as a backup
-//! - `redirect`: presents a queue or virtual host under another name
+//! - `redirect`: presents a queue or virtual host under another name; `isolation`: checks its target
 //! - `originals`: finds the messages that a restore must skip
 //! - `positions`: keeps restored groups from skipping messages
 //! - `subscriptions`: adapts the JMS subscriptions of earlier releases
@@ -14,6 +14,7 @@
 
 mod definitions;
 mod earlier;
+mod isolation;
 mod lock;
 mod manifest;
 mod originals;
@@ -58,6 +59,9 @@ pub enum BackupError {
     /// The cluster has topics whose partitions are other streams than in the backup.
     #[error("nothing was restored: {}; delete these topics in the cluster, or restore into another one", .0.join("; "))]
     Misplaced(Vec<String>),
+    /// The target of a copy would mix it with live messages, or would not keep it.
+    #[error("no messages were restored: {0}")]
+    UnsuitableTarget(String),
     /// A file or directory cannot be read or written.
     #[error("{}: {reason}", path.display())]
     File {

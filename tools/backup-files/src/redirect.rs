@@ -109,6 +109,10 @@ impl Files for Redirected {
         Ok(all)
     }
 
+    fn is_queue_copy(&self) -> bool {
+        self.from.queue.is_some()
+    }
+
     fn interruption(&self, queue: u64) -> Option<&str> {
         self.source.interruption(queue)
     }

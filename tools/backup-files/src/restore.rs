@@ -40,6 +40,11 @@ pub trait Files: Sync {
     /// They are missing or damaged.
     fn definitions(&self) -> Result<Value, BackupError>;
 
+    /// Whether the messages go to another queue of their virtual host, from which they must not notify their publishers.
+    fn is_queue_copy(&self) -> bool {
+        false
+    }
+
     /// Why the remaining files of the queue with this ID are unavailable in this attempt.
     fn interruption(&self, _queue: u64) -> Option<&str> {
         None
@@ -393,7 +398,9 @@ impl Restore<'_> {
     fn send(&self, client: &Client, queue: &SavedQueue, bytes: impl Read) -> Result<Restored, ClientError> {
         let path = format!("/api/queues/{}/{}/restore", encode(&queue.vhost), encode(&queue.name));
         let from = [("cluster", self.number.to_string()), ("queue", queue.id.to_string())];
-        client.post_stream(&path, &from.each_ref().map(|(key, value)| (*key, value.as_str())), bytes)
+        let mut query: Vec<_> = from.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        query.extend(self.source.is_queue_copy().then_some(("copy", "true")));
+        client.post_stream(&path, &query, bytes)
     }
 }
 

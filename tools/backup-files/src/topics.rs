@@ -14,7 +14,7 @@ const MISSING_PARTITIONS: &str = "x-missing-partitions";
 /// A virtual host, a topic and the order of a partition.
 type Place<'a> = (&'a str, &'a str, i64);
 
-fn rows<'a>(definitions: &'a Value, kind: &str) -> impl Iterator<Item = &'a Value> {
+pub(super) fn rows<'a>(definitions: &'a Value, kind: &str) -> impl Iterator<Item = &'a Value> {
     definitions[kind].as_array().into_iter().flatten()
 }
 
@@ -31,7 +31,7 @@ fn bound(definitions: &Value) -> BTreeSet<(Place<'_>, &str)> {
 }
 
 /// The virtual host and the name of an object.
-fn name_of(row: &Value) -> Option<(&str, &str)> {
+pub(super) fn name_of(row: &Value) -> Option<(&str, &str)> {
     row["vhost"].as_str().zip(row["name"].as_str())
 }
 

@@ -15,7 +15,7 @@ use warren_broker::transfer::local_channel::LocalChannel;
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_catalog::{Capability, Command, State};
 use warren_convert::CODEC;
-use warren_convert::view::{delay, mark, origin};
+use warren_convert::view::{delay, mark, notify, origin};
 use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_memory::{Purpose, Reservation};
@@ -155,6 +155,7 @@ impl Backups {
             bytes: 0,
             memory: self.cluster.memory().pool(Purpose::Services).charge(0),
             has_stream_state: false,
+            omits_notifications: false,
             result: Restored::default(),
         })
     }
@@ -178,10 +179,16 @@ pub struct Restore {
     memory: Reservation,
     /// Whether a stream's producers and positions were sent to its leader.
     has_stream_state: bool,
+    omits_notifications: bool,
     result: Restored,
 }
 
 impl Restore {
+    /// Removes the requests for notifications from all messages, because a copy's outcome is not that of its original.
+    pub fn omit_notifications(&mut self) {
+        self.omits_notifications = true;
+    }
+
     /// Restores the messages in the next chunk of records. Returns false if the queue has rejected a
     /// message; further input is useless then.
     ///
@@ -312,6 +319,7 @@ impl Restore {
     /// The message with its position, its history and its remaining delay.
     fn addressed(&mut self, Saved { offset, time, message }: Saved) -> Message {
         let message = if self.target.is_room { delayed(message, time, self.target.has_history) } else { message };
+        let message = if self.omits_notifications { without_notifications(message) } else { message };
         if self.target.has_history || !message.envelope.is_missing() {
             let mut envelope = CODEC.envelope_of(&message);
             let annotations = &mut envelope.annotations;
@@ -350,6 +358,23 @@ impl Restore {
             .sum::<u64>();
         Ok(())
     }
+}
+
+/// The message without its request for notifications. The header must go too, because a pending notification reads it.
+fn without_notifications(message: Message) -> Message {
+    let mut envelope = CODEC.envelope_of(&message);
+    if envelope.annotations.notify.take().is_none() {
+        return message;
+    }
+    let mut properties = message.properties.clone();
+    notify::remove(&mut properties);
+    if mark::is_set(&message.properties) && !mark::is_set(&properties) {
+        properties = mark::set(&properties);
+    }
+    if message.envelope.is_missing() {
+        return Message { properties, ..message };
+    }
+    Message { envelope: envelope.encode(), properties, ..message }
 }
 
 /// The message with a delay that ends at this time, or immediately if that is past.

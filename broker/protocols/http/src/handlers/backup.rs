@@ -37,6 +37,7 @@ pub(crate) const SCOPE: &[Field] =
 pub(crate) const SOURCE: &[Field] = &[
     required("cluster", Kind::Number, "the id of the cluster that the backup was taken from"),
     required("queue", Kind::Number, "the queue's id in that cluster"),
+    optional("copy", Kind::Flag, "remove the messages' requests for notifications"),
 ];
 
 /// Sends the service's requests to other nodes with the user's credentials.
@@ -102,9 +103,13 @@ pub(crate) async fn restore(
     uri: Uri,
     body: Body,
 ) -> ApiResult<Json<Restored>> {
-    let request = restore_request(&Query::parse(uri.query()), vhost, name)?;
+    let query = Query::parse(uri.query());
+    let request = restore_request(&query, vhost, name)?;
     let peers = Forwarder { peers: &api.peers, authorization: &user.authorization };
     let mut restore = api.backups.restore(&request, &peers).await?;
+    if query.flag("copy") {
+        restore.omit_notifications();
+    }
     let mut chunks = body.into_data_stream();
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|error| ApiError::bad_request(format!("the body cannot be read: {error}")))?;

@@ -66,6 +66,11 @@ pub(super) async fn plan(
             short_lived.named.extend(queues.named);
             short_lived.has_unnamed |= queues.has_unnamed;
         }
+        // A policy of the next manifest may have applied at the time, unless the point has passed it without a head.
+        let archived: BTreeSet<QueueId> = next.queues.iter().filter(|it| it.is_archived).map(|it| it.id).collect();
+        for queue in manifest.queues.iter_mut().filter(|queue| archived.contains(&queue.id)) {
+            queue.is_archived |= common_point < time || heads.contains_key(&queue.id);
+        }
         add_declared(bucket, &mut manifest, next, &mut heads, time, &mut damage).await?;
     }
     // The restorable point vouches only for the queues that were still archived when it passed the time.
