@@ -361,9 +361,9 @@ mod tests {
     #[test]
     fn clients_get_as_many_sockets_as_there_are() {
         let config = Config::default();
-        let settings = clients(&config, 576);
+        let settings = clients(&config, 576, &Budget::default());
         assert_eq!((settings.max_connections, settings.max_sockets()), (504, 576));
-        assert_eq!(clients(&config, 100_000).max_connections, config.amqp.max_connections);
+        assert_eq!(clients(&config, 100_000, &Budget::default()).max_connections, config.amqp.max_connections);
     }
 
     #[test]
