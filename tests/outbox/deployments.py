@@ -1,10 +1,13 @@
-"""The standalone relay on PostgreSQL, MariaDB and MySQL, with failovers, poolers, locks, silent connections and backlogs."""
+"""The standalone relay on each database, with failovers, poolers, locks, silent connections and backlogs."""
 
+import contextlib
 import json
 import pathlib
 import re
 import signal
+import sqlite3
 import subprocess
+import tempfile
 import time
 import unittest
 
@@ -56,8 +59,8 @@ class AnyDatabase:
             bodies = iter(lambda: channel.basic_get(self.queue, auto_ack=True)[2], None)
             return list(dict.fromkeys(body.decode() for body in bodies))
 
-    def assert_refused(self, message: str) -> None:
-        options = ["--database", self.database.url(), "--broker", self.node.uri, "--outbox", "shop", "--listen", "127.0.0.1:0"]
+    def assert_refused(self, message: str, database=None) -> None:
+        options = ["--database", database or self.database.url(), "--broker", self.node.uri, "--outbox", "shop", "--listen", "127.0.0.1:0"]
         done = subprocess.run([PROGRAM, *options], capture_output=True, text=True, check=False, timeout=TIMEOUT)
         self.assertEqual(done.returncode, 1)
         self.assertIn(message, done.stderr)
@@ -161,6 +164,17 @@ class AnyDatabase:
         self.sql(insert(self.queue, ["grouped"], "a"))
         self.await_messages(1)
 
+    def test_a_missing_privilege_is_reported_and_then_refused(self):
+        self.sql("create user limited" + ("" if self.server is Postgres else " identified by 'secret'"))
+        self.sql(";".join(f"grant all on warren_{table} to limited" for table in ["outbox", "inbox", "state"]))
+        url = self.database.url().replace("//shop", "//limited")
+        relay = self.relay("--max-age", "3600", database=url)
+        self.sql("revoke delete on warren_outbox from limited;" + insert(self.queue, ["kept"]))
+        eventually("a report", lambda: "cannot record what was sent" in str(relay.health()["problem"]))
+        self.assert_refused("grant SELECT, UPDATE and DELETE", url)
+        self.sql("grant delete on warren_outbox to limited")
+        eventually("health", lambda: {"code": 200, "sending": 0}.items() <= relay.health().items())
+
     def test_a_status_without_a_default_is_refused(self):
         self.sql("alter table warren_outbox drop column status; alter table warren_outbox add column status smallint")
         self.assert_refused("warren_outbox.status defaults to null")
@@ -169,6 +183,17 @@ class AnyDatabase:
 class OnPostgres(AnyDatabase, unittest.TestCase):
     server = Postgres
     schema = "postgres.sql"
+
+    def test_a_retry_is_sent_under_sustained_overload(self):
+        self.sql(insert(self.queue, ["retry"]) + f"; update warren_outbox set next_attempt = {1 << 62}")
+        # Each sent row is replaced, so every page is full.
+        self.sql(f"create function refill() returns trigger language plpgsql as $$ begin {insert(self.queue, ['new'])}; return null; end $$;"
+                 "create trigger refill after delete on warren_outbox for each row execute function refill();"
+                 + insert(self.queue, range(3000)))
+        self.relay()
+        self.await_messages(1)
+        self.sql("update warren_outbox set next_attempt = 0 where body = 'retry'")
+        self.await_rows(0, "body = 'retry'")
 
     def test_relays_share_a_pooler(self):
         pooler = self.enterContext(PgBouncer(self.database))
@@ -236,6 +261,21 @@ class OnMariaDb(AnyDatabase, unittest.TestCase):
         self.addCleanup(self.sql, "set global innodb_flush_log_at_trx_commit = 1")
         self.assert_refused("innodb_flush_log_at_trx_commit is 0")
 
+    def test_safe_updates_work_or_are_refused(self):
+        self.sql("set global sql_safe_updates = 1")
+        self.addCleanup(self.sql, "set global sql_safe_updates = 0")
+        if self.server is MariaDb:
+            self.assert_refused("set sql_safe_updates to 0")
+            return
+        self.sql(insert(self.queue, range(250)) + ";" + insert(self.queue, ["grouped"], "a"))
+        self.relay()
+        self.await_rows(0)
+
+    def test_attempts_may_be_unsigned(self):
+        self.sql("alter table warren_outbox modify attempts int unsigned not null default 0;" + insert(self.queue, ["sent"], "a"))
+        self.relay()
+        self.await_messages(1)
+
     def test_the_inbox_statement_of_the_manual_rejects_a_missing_id(self):
         statement = re.search(r"insert into warren_inbox[^;]*\?\);", (ROOT / "docs/applications/outbox.md").read_text())[0].replace("?", "{}")
         self.sql(statement.format("'id'", "''", 0))
@@ -246,3 +286,16 @@ class OnMariaDb(AnyDatabase, unittest.TestCase):
 
 class OnMySql(OnMariaDb):
     server = MySql
+
+
+class OnSqlite(unittest.TestCase):
+    def test_a_file_may_be_utf16(self):
+        node = self.enterContext(Cluster(nodes=1)).nodes[0]
+        node.declare("orders")
+        file = self.enterContext(tempfile.TemporaryDirectory()) + "/shop.db"
+        database = self.enterContext(contextlib.closing(sqlite3.connect(file, timeout=TIMEOUT)))
+        database.executescript("pragma encoding = 'UTF-16le';" + (ROOT / "client/schema/sqlite.sql").read_text()
+                               + insert("orders", range(250), "it''s é") + ";" + insert("orders", ["ungrouped"]))
+        self.enterContext(Relay(f"sqlite:{file}", node.uri))
+        eventually("no rows", lambda: not database.execute("select 1 from warren_outbox").fetchall())
+        await_count("messages", lambda: node.running_queue("orders")["ready"], 251)

@@ -1,6 +1,6 @@
 //! Deadlines for database operations. A connection can go silent without ever reporting an error.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{DatabaseError, Shared, Store};
 
@@ -39,6 +39,7 @@ impl<S: Store> Shared<S> {
                 self.timed_out.lock().insert(failure);
             }
         }
+        self.observations.lock().note_attempt(failure, result.as_ref().err(), Instant::now());
         self.note(failure, result)
     }
 }

@@ -8,8 +8,8 @@ use super::{DatabaseError, Row, Shared, Status, Store, in_time};
 
 /// How long an error of the background tasks is reported. It is logged once in this time.
 const ERROR_RETENTION: Duration = Duration::from_secs(30);
-/// How long the election may fail before that is a problem.
-const ELECTION_TOLERANCE: Duration = Duration::from_secs(5);
+/// How long the election or a step of sending may fail before that is a problem.
+const FAILURE_TOLERANCE: Duration = Duration::from_secs(5);
 /// The number of sightings at which every other one is dropped.
 const MAX_SIGHTINGS: usize = 1024;
 
@@ -32,6 +32,8 @@ pub struct Health {
     pub is_relay: bool,
     /// Why this process has been unable to take part in the election of the relay for several seconds.
     pub election_error: Option<String>,
+    /// The error of a database operation that sending depends on, and that has been failing for several seconds.
+    pub sending_error: Option<String>,
 }
 
 impl Health {
@@ -41,18 +43,33 @@ impl Health {
     pub const MAX_COUNT: i64 = 10_000;
 
     /// Describes the problem if a message is unroutable, was given up, or has waited for longer than `max_age`, or if
-    /// no relay can be elected.
+    /// the election or a database operation keeps failing.
     #[must_use]
     pub fn problem(&self, max_age: Duration) -> Option<String> {
         let failed = self.counts.iter().filter(|(status, count)| **status != Status::Sending && **count > 0);
         let mut parts: Vec<String> = failed.map(|(status, count)| format!("{}: {count}", status.name())).collect();
         if parts.is_empty() && self.oldest_age <= max_age {
-            return self.election_error.clone();
+            return self.election_error.clone().or_else(|| self.sending_error.clone());
         }
         parts.extend((self.blocked_groups > 0).then(|| format!("blocked groups: {}", self.blocked_groups)));
         let reason = self.reason.as_deref().unwrap_or("no attempt has ended yet");
         parts.push(format!("the oldest message has waited for {} s: {reason}", self.oldest_age.as_secs()));
         Some(parts.join("; "))
+    }
+}
+
+/// Consecutive failures of one database operation.
+#[derive(Debug)]
+struct Failures {
+    error: String,
+    first: Instant,
+    last: Instant,
+}
+
+impl Failures {
+    /// Failures expire, because a process that is no longer the relay does not repeat the operation.
+    fn is_recent(&self, now: Instant) -> bool {
+        now - self.last < ERROR_RETENTION
     }
 }
 
@@ -63,6 +80,8 @@ pub(super) struct Observations {
     error: Option<(String, Instant)>,
     /// The election's last error, and since when it has been failing.
     election_error: Option<(String, Instant)>,
+    /// The steps of sending whose last attempt has failed.
+    failures: BTreeMap<&'static str, Failures>,
     /// For some row numbers, a time at which all rows up to that number had been inserted.
     sightings: BTreeMap<i64, Instant>,
 }
@@ -94,6 +113,19 @@ impl Observations {
         self.election_error = error.map(|error| (format!("cannot elect a relay: {error}"), since));
     }
 
+    pub(super) fn note_attempt(&mut self, what: &'static str, error: Option<&DatabaseError>, now: Instant) {
+        let earlier = self.failures.remove(what).filter(|failures| failures.is_recent(now));
+        if let Some(error) = error {
+            let first = earlier.map_or(now, |failures| failures.first);
+            self.failures.insert(what, Failures { error: format!("{what}: {error}"), first, last: now });
+        }
+    }
+
+    fn sending_error(&self, now: Instant) -> Option<String> {
+        let mut recent = self.failures.values().filter(|failures| failures.is_recent(now));
+        recent.find(|failures| failures.last - failures.first >= FAILURE_TOLERANCE).map(|it| it.error.clone())
+    }
+
     fn recent_error(&self) -> Option<&String> {
         self.error.as_ref().filter(|(_, at)| at.elapsed() < ERROR_RETENTION).map(|(text, _)| text)
     }
@@ -116,7 +148,7 @@ impl<S: Store> Shared<S> {
         let summary = in_time(self.store.summary(&self.name, self.has_groups())).await?;
         let mut observations = self.observations.lock();
         let election_error =
-            observations.election_error.clone().filter(|(_, since)| since.elapsed() >= ELECTION_TOLERANCE);
+            observations.election_error.clone().filter(|(_, since)| since.elapsed() >= FAILURE_TOLERANCE);
         let mut health = Health {
             counts: summary.counts,
             is_capped: summary.is_capped,
@@ -130,6 +162,7 @@ impl<S: Store> Shared<S> {
             return Ok(health);
         };
         health.oldest_age = observations.age(&oldest, summary.last_number);
+        health.sending_error = observations.sending_error(Instant::now());
         health.reason = observations.recent_error().cloned().or(oldest.reason);
         Ok(health)
     }
@@ -151,6 +184,22 @@ pub(super) async fn report<S: Store>(shared: std::sync::Arc<Shared<S>>, mut stop
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_failures_are_reported_until_they_end_or_expire() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let error = DatabaseError::from("denied");
+        let mut observations = Observations::default();
+        observations.note_attempt("delete", Some(&error), at(0));
+        assert_eq!(observations.sending_error(at(6)), None);
+        observations.note_attempt("select", None, at(6));
+        observations.note_attempt("delete", Some(&error), at(6));
+        assert_eq!(observations.sending_error(at(6)).as_deref(), Some("delete: denied"));
+        assert_eq!(observations.sending_error(at(40)), None);
+        observations.note_attempt("delete", None, at(7));
+        assert_eq!(observations.sending_error(at(7)), None);
+    }
 
     #[test]
     fn rows_age_while_they_wait_behind_others() {

@@ -9,13 +9,23 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::{Shared, Store, Wanted, after, election, groups};
+use super::{MAX_BATCH, MAX_BATCH_BYTES, Shared, Store, Wanted, after, election, groups};
 use crate::stop::{Stopped, is_stopped, pause};
 
 /// The interval between polls for due messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause after a slow poll.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The position of a sweep.
+#[derive(Default)]
+struct Cursor {
+    /// The last number that the sweep has passed.
+    last: Option<i64>,
+    /// The table's highest number after the first page. A sweep that followed new rows would never return to retries and
+    /// late commits.
+    end: Option<i64>,
+}
 
 /// Runs until the outbox stops. The lease is released only after the messages in flight are settled, or the next relay
 /// would send them again.
@@ -31,10 +41,10 @@ pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, stopped: Stopped) {
 async fn send_due<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
     let mut batches = JoinSet::new();
     // A sweep continues here after an interruption, or the first rows could starve the others.
-    let mut last = None;
+    let mut cursor = Cursor::default();
     while !is_stopped(&stopped) {
         let began = Instant::now();
-        if sweep(shared, &mut batches, &mut last, &stopped).await == Some(true) {
+        if sweep(shared, &mut batches, &mut cursor, &stopped).await == Some(true) {
             // New rows accumulate meanwhile, and make a larger batch.
             let _ = timeout(POLL_INTERVAL, batches.join_next()).await;
         } else {
@@ -50,7 +60,7 @@ async fn send_due<S: Store>(shared: &Arc<Shared<S>>, mut stopped: Stopped) {
 async fn sweep<S: Store>(
     shared: &Arc<Shared<S>>,
     batches: &mut JoinSet<()>,
-    last: &mut Option<i64>,
+    cursor: &mut Cursor,
     stopped: &Stopped,
 ) -> Option<bool> {
     let mut has_sent = false;
@@ -59,15 +69,18 @@ async fn sweep<S: Store>(
         if is_stopped(stopped) || !shared.is_relay.load(Relaxed) {
             return Some(has_sent);
         }
-        let in_flight = shared.window.numbers_from(last.unwrap_or(i64::MIN));
+        let in_flight = shared.window.numbers_from(cursor.last.unwrap_or(i64::MIN));
         let stalled = shared.window.stalled();
-        let wanted = Wanted::Due { now: after(Duration::ZERO), after: *last, in_flight: &in_flight, stalled: &stalled };
+        let wanted =
+            Wanted::Due { now: after(Duration::ZERO), after: cursor.last, in_flight: &in_flight, stalled: &stalled };
         let mut due =
             shared.attempt("cannot look for due messages", shared.store.select(shared.selection(wanted))).await?;
-        *last = due.last().map(|row| row.id.number);
-        if last.is_none() {
-            return Some(has_sent);
+        if due.is_empty() {
+            break;
         }
+        cursor.last = due.last().map(|row| row.id.number);
+        let bytes: usize = due.iter().map(|versioned| versioned.row.weight()).sum();
+        let is_full = due.len() as i64 >= MAX_BATCH || bytes >= MAX_BATCH_BYTES;
         // A store without versions also returns rows in flight, which may be settled by now.
         due.retain(|row| in_flight.binary_search(&row.id.number).is_err());
         let admitted = shared.admit(due).await?;
@@ -75,5 +88,13 @@ async fn sweep<S: Store>(
         let flights = shared.begin_batch(admitted, shared.broker.send_timeout()).await;
         while batches.try_join_next().is_some() {}
         batches.spawn(Arc::clone(shared).finish_batch(flights));
+        if is_full && cursor.end.is_none() {
+            cursor.end = Some(shared.attempt("cannot find the last message", shared.store.last_number()).await?);
+        }
+        if !is_full || cursor.last >= cursor.end {
+            break;
+        }
     }
+    *cursor = Cursor::default();
+    Some(has_sent)
 }

@@ -236,6 +236,12 @@ pub trait Store: Send + Sync + 'static {
         selection::without_versions(self, selection)
     }
 
+    /// Returns the highest number in the table, at which a pass over the due rows ends. Override this together with
+    /// [`select`](Self::select), or retries wait for as long as new rows fill every page.
+    fn last_number(&self) -> impl Future<Output = Result<i64, DatabaseError>> + Send {
+        async { Ok(i64::MAX) }
+    }
+
     /// Returns the numbers of those rows that still exist and are not locked, once they are on disk. Only these are sent.
     fn claim(&self, ids: &[RowId]) -> impl Future<Output = Result<Vec<i64>, DatabaseError>> + Send {
         std::future::ready(Ok(ids.iter().map(|id| id.number).collect()))

@@ -52,6 +52,11 @@ pub trait Dialect: Send + Sync + 'static {
         format!("x'{}'", hex(bytes))
     }
 
+    /// The condition that an index's first column has this value, in a query for a range of its second column.
+    fn index_prefix(column: &str, literal: &str) -> String {
+        format!("{column} = {literal}")
+    }
+
     /// Deletes the rows whose key `column` has one of these literals. Callers can append conditions with `and`.
     fn delete_by_key(table: &str, column: &str, keys: &[String]) -> String {
         format!("delete from {table} where {column} in ({})", list(keys))

@@ -3,13 +3,13 @@
 //! Rows are changed only by primary key. Under REPEATABLE READ, any other access locks the rows and
 //! gaps that it scans, so it would wait for open transactions and block new messages.
 
-use sqlx::mysql::{MySqlQueryResult, MySqlRow};
+use sqlx::mysql::{MySqlDatabaseError, MySqlQueryResult, MySqlRow};
 use sqlx::{AssertSqlSafe, Connection, MySqlConnection, MySqlPool, Row as _};
 
 use super::answer::{Answer, Cell, Record};
 use super::outbox::{insertion, update};
 use super::schema::Schema;
-use super::server::{Borrowed, is_unchanged};
+use super::server::{Borrowed, GRANT, check_changes, is_unchanged};
 use super::{Dialect, NO_TRANSACTION};
 use crate::outbox::{DatabaseError, Outcome, Row, RowId, UnsafeSetup, in_time};
 
@@ -85,6 +85,11 @@ impl Dialect for MySql {
         Self::binary(text.as_ref())
     }
 
+    /// With `=`, MariaDB reads the index from the start of the prefix. A hint would fail if the index had another name.
+    fn index_prefix(column: &str, literal: &str) -> String {
+        format!("{column} >= {literal} and {column} <= {literal}")
+    }
+
     fn delete_by_key(table: &str, column: &str, keys: &[String]) -> String {
         format!("delete t from {}", by_key(table, column, keys))
     }
@@ -126,17 +131,18 @@ impl Dialect for MySql {
             2 => tracing::warn!("{SETTING} is 2, so a power failure {RISK}: set it to 1"),
             _ => {}
         }
-        Ok(())
+        check_changes(self, remedy).await
     }
 
     /// InnoDB makes a commit visible before it flushes its log, and recovery rolls such a transaction back. The log is
     /// sequential, so a later commit proves that the rows are durable. Only a transaction that changes a row is logged, so
     /// this one changes a row and restores it.
     fn claiming(ids: &[&RowId]) -> String {
-        const TOUCH: &str = "update warren_outbox set attempts = -1 - attempts where number = @warren_row";
+        const TOUCH: &str = "update warren_outbox set attempts = attempts + 1 where number = @warren_row";
+        const RESTORE: &str = "update warren_outbox set attempts = attempts - 1 where number = @warren_row";
         let rows = by_key("warren_outbox", "number", &numbers(ids));
         format!(
-            "set @warren_row = null; select number into @warren_row from {rows} limit 1 {SKIP_LOCKED}; {TOUCH}; {TOUCH}; \
+            "set @warren_row = null; select number into @warren_row from {rows} limit 1 {SKIP_LOCKED}; {TOUCH}; {RESTORE}; \
              select number from {rows} where @warren_row is not null and {} {SKIP_LOCKED}",
             is_unchanged::<Self>(ids)
         )
@@ -209,6 +215,17 @@ impl Dialect for MySql {
             "select fingerprint from warren_inbox where consumer = ? and message_id = ? lock in share mode",
         );
         Ok(Some(known.bind(consumer).bind(id).fetch_one(connection).await?))
+    }
+}
+
+fn remedy(error: &dyn sqlx::error::DatabaseError) -> Option<&'static str> {
+    const TABLE_ACCESS_DENIED: u16 = 1142;
+    const COLUMN_ACCESS_DENIED: u16 = 1143;
+    const UNSAFE_UPDATE: u16 = 1175;
+    match error.try_downcast_ref::<MySqlDatabaseError>()?.number() {
+        TABLE_ACCESS_DENIED | COLUMN_ACCESS_DENIED => Some(GRANT),
+        UNSAFE_UPDATE => Some("set sql_safe_updates to 0"),
+        _ => None,
     }
 }
 

@@ -153,7 +153,8 @@ impl<D: Dialect> Store for D {
         let Selection { outbox, wanted, skips_groups, limit } = selection;
         let mut condition = in_outbox::<D>(outbox);
         if skips_groups {
-            condition += " and coalesce(message_group, '') = ''";
+            // In this form, MySQL can use the index of groups.
+            condition += " and (message_group is null or message_group = '')";
         }
         match wanted {
             Wanted::Numbers(numbers) => read(self, numbers, &condition, limit).await,
@@ -164,10 +165,14 @@ impl<D: Dialect> Store for D {
                 if let Some(after) = after {
                     page += &format!(" and number > {after}");
                 } else {
-                    // The index of due rows spares an idle relay the scan by number.
-                    let any = self.run(format!("select 1 from warren_outbox where {condition} limit 1")).await?;
-                    if any.records.is_empty() {
+                    // If few rows are due, an index finds them. The scan by number would pass all other rows.
+                    let probe = format!("select number from warren_outbox where {condition} limit {PAGE}");
+                    let due = self.run(probe).await?.map(Record::integer);
+                    if due.is_empty() {
                         return Ok(Vec::new());
+                    }
+                    if due.len() < PAGE {
+                        page += &format!(" and number in ({})", list(due));
                     }
                 }
                 if !in_flight.is_empty() {
@@ -188,6 +193,10 @@ impl<D: Dialect> Store for D {
                 read(self, &numbers, &condition, limit).await
             }
         }
+    }
+
+    async fn last_number(&self) -> Result<i64, DatabaseError> {
+        Ok(self.run("select max(number) from warren_outbox".to_owned()).await?.first().integer())
     }
 
     async fn claim(&self, ids: &[RowId]) -> Result<Vec<i64>, DatabaseError> {
@@ -228,7 +237,7 @@ impl<D: Dialect> Store for D {
         summary.is_capped = summary.counts.values().sum::<i64>() >= Health::MAX_COUNT;
         if summary.is_capped {
             first = i64::MIN;
-            summary.last_number = self.run("select max(number) from warren_outbox".to_owned()).await?.first().integer();
+            summary.last_number = self.last_number().await?;
         }
         let sql = format!(
             "select {COLUMNS} from {} where {in_outbox} and number between {first} and {} order by number limit 1",
@@ -281,10 +290,10 @@ impl<D: Dialect> Store for D {
     async fn grouped(&self, outbox: &str, after: &[u8], most: i64) -> Result<Vec<GroupedRow>, DatabaseError> {
         let sql = format!(
             "select number, message_group, {size}, case when status <> 0 then {never} when reason is not null then next_attempt end \
-             from warren_outbox where {in_outbox} and message_group > {after} order by message_group, number limit {most}",
+             from warren_outbox where {in_outbox} and message_group > {after} order by outbox, message_group, number limit {most}",
             size = D::SIZE,
             never = i64::MAX,
-            in_outbox = in_outbox::<D>(outbox),
+            in_outbox = D::index_prefix("outbox", &D::text(outbox)),
             after = D::text(after),
         );
         Ok(self.run(sql).await?.map(|record| GroupedRow {

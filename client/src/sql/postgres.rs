@@ -7,7 +7,7 @@ use super::answer::{Answer, Cell};
 use super::inbox::{FINGERPRINT, INSERT_ID};
 use super::outbox::{insertion, update};
 use super::schema::Schema;
-use super::server::{Borrowed, is_unchanged};
+use super::server::{Borrowed, GRANT, check_changes, is_unchanged};
 use super::{Dialect, NO_TRANSACTION, hex, list};
 use crate::outbox::{DatabaseError, Outcome, Row, RowId, UnsafeSetup};
 
@@ -31,6 +31,7 @@ const DURABILITY: &str = "select relpersistence::text, current_setting('fsync') 
 /// The advisory lock that serializes the creation of the tables.
 const SCHEMA_LOCK: i64 = 0x7761_7272_656e;
 const NO_ACTIVE_TRANSACTION: &str = "25P01";
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
 
 /// The outbox and inbox store for a PostgreSQL database.
 #[derive(Clone, Debug)]
@@ -129,7 +130,7 @@ impl Dialect for Postgres {
         if durability.text() == "off" {
             tracing::warn!("fsync is off, so a power failure can lose transactions whose messages were sent");
         }
-        Ok(())
+        check_changes(self, |error| (error.code()? == INSUFFICIENT_PRIVILEGE).then_some(GRANT)).await
     }
 
     /// A row lock is written to the log, so its commit flushes every asynchronous commit before it.

@@ -8,10 +8,13 @@ use tokio::time::timeout;
 
 use super::Dialect;
 use super::answer::Answer;
-use crate::outbox::{DatabaseError, RowId};
+use crate::outbox::{DatabaseError, RowId, UnsafeSetup};
 
 /// How long a connection may take to answer the pool's ping, for which sqlx has no timeout of its own.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The remedy for a missing privilege.
+pub(super) const GRANT: &str = "grant SELECT, UPDATE and DELETE on it";
 
 /// A connection for one request. It is closed if the request fails or is cancelled, because it may be silent, in a
 /// transaction, or connected to a former primary.
@@ -47,6 +50,23 @@ impl<Db: Database> Borrowed<Db> {
 impl<Db: Database> Drop for Borrowed<Db> {
     fn drop(&mut self) {
         drop(self.0.take().map(PoolConnection::detach));
+    }
+}
+
+/// Rejects a setup in which sent rows would stay, and be sent endlessly. `remedy` recognizes the permanent errors.
+pub(super) async fn check_changes<D: Dialect>(
+    database: &D,
+    remedy: fn(&dyn sqlx::error::DatabaseError) -> Option<&'static str>,
+) -> Result<(), DatabaseError> {
+    // These statements match no row, because an outbox's name is never empty.
+    let delete = D::delete_by_key("warren_outbox", "number", &["-1".to_owned(), "-2".to_owned()]);
+    let update = "update warren_outbox set attempts = 0, status = 0, next_attempt = 0, reason = null where number = -1";
+    let Err(error) = database.run(format!("{delete} and outbox = ''; {update} and outbox = ''")).await else {
+        return Ok(());
+    };
+    match error.downcast_ref().and_then(sqlx::Error::as_database_error).and_then(remedy) {
+        Some(remedy) => Err(UnsafeSetup::new(format!("cannot change warren_outbox ({error})"), remedy).into()),
+        None => Err(error),
     }
 }
 

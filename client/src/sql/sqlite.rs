@@ -79,7 +79,11 @@ impl Dialect for Sqlite {
     const SKIP_DUPLICATE: &str = "on conflict do nothing";
 
     fn text(text: impl AsRef<[u8]>) -> String {
-        format!("cast({} as text)", Self::binary(text.as_ref()))
+        // SQLite converts a quoted literal to the file's encoding, which may be UTF-16, but does not convert a cast.
+        match std::str::from_utf8(text.as_ref()) {
+            Ok(text) if !text.contains('\0') => format!("'{}'", text.replace('\'', "''")),
+            _ => format!("cast({} as text)", Self::binary(text.as_ref())),
+        }
     }
 
     async fn run(&self, sql: String) -> Result<Answer, DatabaseError> {
