@@ -96,6 +96,50 @@ class PostgresTest extends DatabaseContract {
   }
 
   @Test
+  void aUserWhoCannotDeleteFailsTheStartup() {
+    String url = server().create("limited");
+    JdbcClient database;
+    try (Application first = new Application(url, List.of())) {
+      database = first.database;
+    }
+    // The check of the columns comes first, and must accept a domain.
+    database.sql("create domain payload as bytea").update();
+    database.sql("alter table warren_outbox alter body type payload").update();
+    database.sql("create role limited; alter database limited set role limited").update();
+    database.sql("set role none; grant select, update on warren_outbox to limited").update();
+    assertThatThrownBy(() -> new Application(url, List.of()).close())
+        .rootCause()
+        .hasMessageContaining("grant DELETE");
+  }
+
+  @Test
+  void aRetryIsSentUnderSustainedOverload() {
+    try (Application busy = new Application(server().create("busy"), List.of())) {
+      String insert =
+          "insert into warren_outbox (outbox, exchange, routing_key, properties, body, next_attempt)"
+              + " select 'ledger', '', '%s', '{}', '', %s";
+      String retries = busy.newQueue();
+      String others = busy.newQueue();
+      String insertOther = insert.formatted(others, "0");
+      // Each sent row is replaced, so every page is full.
+      for (String statement :
+          List.of(
+              insert.formatted(retries, "1e15"),
+              "create function refill() returns trigger language plpgsql as $$ begin "
+                  + insertOther
+                  + "; return null; end $$",
+              "create trigger refill after delete on warren_outbox"
+                  + " for each row execute function refill()",
+              insertOther + " from generate_series(1, 1000)")) {
+        busy.database.sql(statement).update();
+      }
+      busy.receive(others);
+      busy.database.sql("update warren_outbox set next_attempt = 0 where number = 1").update();
+      busy.receive(retries);
+    }
+  }
+
+  @Test
   void theRelayLeavesAReadOnlyServer() {
     try (Application demoted = new Application(server().create("demoted"), List.of())) {
       Outbox own = demoted.bean(Outbox.class);

@@ -60,7 +60,7 @@ final class Database {
     return bounded;
   }
 
-  private boolean isBounded() {
+  boolean isBounded() {
     return template.getDataSource() instanceof BoundedDataSource;
   }
 

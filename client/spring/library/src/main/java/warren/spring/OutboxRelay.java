@@ -22,6 +22,12 @@ final class OutboxRelay extends Worker {
   /** The last number that the sweep over the table has passed; 0 at its start. */
   private long after;
 
+  /**
+   * The table's highest number after the first page. A sweep that followed new rows would never
+   * return to retries and late commits.
+   */
+  private long end;
+
   OutboxRelay(OutboxDatabase database, Duration timeout) {
     super("outbox-relay", database.lastError);
     this.database = database;
@@ -51,6 +57,12 @@ final class OutboxRelay extends Worker {
         database.primaryTable.due(after, OutboxDelivery.stalled(underWay), hasGroups);
     List<Long> batch = OutboxTable.oneBatch(page, Sized::size).stream().map(Sized::number).toList();
     boolean isLast = page.size() < OutboxTable.BATCH && batch.size() == page.size();
+    if (!isLast) {
+      if (after == 0) {
+        end = database.primaryTable.lastNumber();
+      }
+      isLast = batch.get(batch.size() - 1) >= end;
+    }
     after = isLast ? 0 : batch.get(batch.size() - 1);
     Set<Long> inFlight = underWay.stream().map(it -> it.row().number()).collect(Collectors.toSet());
     List<Long> unsent = batch.stream().filter(number -> !inFlight.contains(number)).toList();

@@ -91,7 +91,7 @@ final class OutboxTable {
   }
 
   private static String withoutGroup(boolean hasGroups) {
-    return hasGroups ? " and coalesce(message_group, '') = ''" : "";
+    return hasGroups ? " and (message_group is null or message_group = '')" : "";
   }
 
   private List<OutboxRow> select(Collection<Long> numbers, String condition) {
@@ -129,15 +129,22 @@ final class OutboxTable {
   List<Sized> due(long after, Set<Destination> excluded, boolean hasGroups) {
     String isDue = " where outbox = ? and status = 0 and next_attempt <= ?";
     List<Object> values = new ArrayList<>(List.of(key(), in(Duration.ZERO)));
-    // The index answers this, so an idle relay does not scan the rows that wait for a retry.
-    if (after == 0
-        && database
-            .sql("select 1 from warren_outbox" + isDue + " order by next_attempt limit 1")
-            .params(values)
-            .query(Integer.class)
-            .list()
-            .isEmpty()) {
-      return List.of();
+    isDue += withoutGroup(hasGroups);
+    if (after == 0) {
+      // If few rows are due, an index finds them. The scan by number would pass all other rows.
+      String order = database.isMySql() ? "" : " order by next_attempt";
+      List<String> due =
+          database
+              .sql("select number from warren_outbox" + isDue + order + " limit " + BATCH)
+              .params(values)
+              .query((row, place) -> Long.toString(row.getLong(1)))
+              .list();
+      if (due.isEmpty()) {
+        return List.of();
+      }
+      if (due.size() < BATCH) {
+        isDue += " and number in (" + String.join(", ", due) + ")";
+      }
     }
     for (Destination destination : excluded) {
       values.add(database.key(destination.exchange()));
@@ -150,7 +157,6 @@ final class OutboxTable {
                 + " from "
                 + byNumber()
                 + isDue
-                + withoutGroup(hasGroups)
                 + " and not (exchange = ? and routing_key = ?)".repeat(excluded.size())
                 + " and number > ? order by number limit ?")
         .params(values)
@@ -159,17 +165,30 @@ final class OutboxTable {
         .list();
   }
 
+  /** The highest number in the table, of any outbox. */
+  long lastNumber() {
+    String query = "select coalesce(max(number), 0) from warren_outbox";
+    return database.sql(query).query(Long.class).single();
+  }
+
   /** Up to {@link #BATCH} rows of the groups after this one, ordered by group and number. */
   List<Grouped> grouped(String after) {
     boolean isBinary = database.isMySql();
+    // With an equality, MariaDB reads the index from the first group.
+    String inOutbox =
+        database.isMySql() ? "outbox >= :outbox and outbox <= :outbox" : "outbox = :outbox";
     return database
         .sql(
             "select number, "
                 + SIZE
                 + ", message_group, status, reason is not null, next_attempt, exchange, routing_key"
-                + " from warren_outbox where outbox = ? and message_group > ?"
-                + " order by message_group, number limit ?")
-        .params(key(), isBinary ? after.getBytes(StandardCharsets.ISO_8859_1) : after, BATCH)
+                + " from warren_outbox where "
+                + inOutbox
+                + " and message_group > :after"
+                + " order by outbox, message_group, number limit :most")
+        .param("outbox", key())
+        .param("after", isBinary ? after.getBytes(StandardCharsets.ISO_8859_1) : after)
+        .param("most", BATCH)
         .query(
             (row, place) -> {
               String group =
@@ -236,8 +255,11 @@ final class OutboxTable {
 
   /** Counts up to {@link Outbox.Health#MAX_COUNT} pending rows, and as many that were given up. */
   Sample sample(boolean hasGroups) {
+    // MariaDB would write a subquery with an unlimited text to disk.
     String rows =
-        "select number, status, reason, "
+        "select number, status, substr(reason, 1, "
+            + (Sending.UNROUTABLE.length() + 1)
+            + ") as reason, "
             + (hasGroups ? "message_group" : "''")
             + " as grouped from warren_outbox where outbox = :outbox";
     String query =

@@ -1,17 +1,19 @@
 package warren.spring;
 
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.dao.DataAccessException;
 
 /** Rejects the tables and server settings with which the outbox cannot keep its guarantee. */
 final class SetupCheck {
 
-  private static final List<String> TEXT = List.of("text", "varchar");
+  private static final List<String> TEXT = List.of("text");
   private static final List<String> INTEGER = List.of("int8", "int4", "int2");
 
   /** The columns of every release, and the types that they may have in PostgreSQL. */
@@ -38,6 +40,10 @@ final class SetupCheck {
           + " and column_name in ('outbox', 'consumer', 'message_id')"
           + " and data_type = 'varbinary' and character_maximum_length >= 255";
 
+  private static final String POSTGRES_ACCESS_DENIED = "42501";
+  private static final int MYSQL_ACCESS_DENIED = 1142;
+  private static final int MYSQL_UNSAFE_UPDATE = 1175;
+
   private static final Logger log = LoggerFactory.getLogger(SetupCheck.class);
 
   private record Column(String type, boolean hasDefault) {}
@@ -50,9 +56,13 @@ final class SetupCheck {
       case POSTGRES -> {
         verifyColumns(
             database,
-            "select attname, typname, atthasdef from pg_attribute join pg_type t"
-                + " on t.oid = atttypid where attrelid = 'warren_outbox'::regclass");
+            "select attname, case when t.typcategory = 'S' then 'text'"
+                + " else coalesce(base.typname, t.typname) end, atthasdef"
+                + " from pg_attribute join pg_type t on t.oid = atttypid"
+                + " left join pg_type base on base.oid = t.typbasetype"
+                + " where attrelid = 'warren_outbox'::regclass");
         verifyPostgresDurability(database);
+        verifyDeletion(database);
       }
       case MYSQL -> {
         verifyColumns(
@@ -61,6 +71,7 @@ final class SetupCheck {
                 + " from information_schema.columns"
                 + " where table_schema = database() and table_name = 'warren_outbox'");
         verifyMySqlDurability(database);
+        verifyDeletion(database);
       }
       case SQLITE ->
           verifyColumns(
@@ -96,6 +107,40 @@ final class SetupCheck {
     if (!found.get("status").hasDefault()) {
       throw new IllegalStateException(
           "warren_outbox.status has no default, so new rows would not be sent: set its default to 0");
+    }
+  }
+
+  /** Rejects a user who can claim rows but not delete them, and would send them endlessly. */
+  private static void verifyDeletion(Database database) {
+    String claim = "update warren_outbox set attempts = 0 where number = -1 and outbox = ''";
+    // The caller's transaction must not get the probes' locks or errors. An application that uses
+    // only the inbox needs neither privilege.
+    if (!database.isBounded() || errorOf(database, claim) != null) {
+      return;
+    }
+    String delete =
+        database.isMySql()
+            ? "delete t from " + Database.joinByKey("warren_outbox", "number", List.of("-1", "-2"))
+            : "delete from warren_outbox where number = -1";
+    if (errorOf(database, delete + " and outbox = ''") instanceof SQLException error) {
+      String cause = "cannot delete from warren_outbox: ";
+      if (POSTGRES_ACCESS_DENIED.equals(error.getSQLState())
+          || error.getErrorCode() == MYSQL_ACCESS_DENIED) {
+        throw new IllegalStateException(cause + "grant DELETE on it");
+      }
+      if (error.getErrorCode() == MYSQL_UNSAFE_UPDATE) {
+        throw new IllegalStateException(cause + "set sql_safe_updates to 0");
+      }
+    }
+  }
+
+  /** Runs a statement, and returns the cause of its failure or null. */
+  private static Throwable errorOf(Database database, String statement) {
+    try {
+      database.sql(statement).update();
+      return null;
+    } catch (DataAccessException error) {
+      return error.getMostSpecificCause();
     }
   }
 

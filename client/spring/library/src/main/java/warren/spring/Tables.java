@@ -116,6 +116,8 @@ final class Tables {
   private static Void runScripts(Connection connection, Dialect dialect) throws SQLException {
     try (Statement statement = connection.createStatement()) {
       if (dialect == Dialect.POSTGRES) {
+        // The server releases the locks if this process freezes.
+        statement.execute("set local idle_in_transaction_session_timeout = '10s'");
         statement.execute("select pg_advisory_xact_lock(" + CREATION_LOCK + ")");
         statement.execute("set local lock_timeout = '5s'");
       } else if (dialect == Dialect.MYSQL) {
