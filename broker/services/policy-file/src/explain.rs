@@ -233,10 +233,11 @@ mod tests {
 
     #[test]
     fn the_feature_that_keeps_a_queue_local_is_named() {
-        let text = "[[policy]]\nname = 'a'\npattern = ''\narchive = true\nlocal-bytes = '1kB'\nlimits.max-length-bytes = '1TB'";
+        let text = "[[policy]]\nname = 'a'\npattern = '^q'\narchive = true\nlocal-bytes = '1kB'\n\
+                    prepared = { exchange = 'orders', check-queue = 'checks' }";
         let policies = Policies::new(1, crate::parse(Path::new("p"), text.to_owned()).unwrap().policies);
         for (kind, expected) in
-            [(QueueType::Quorum, "because of max-length-bytes"), (QueueType::Stream, "about 1000 bytes")]
+            [(QueueType::Quorum, "because of prepared messages"), (QueueType::Stream, "about 1000 bytes")]
         {
             let plan = explain(&policies, "/", "q", kind).plan;
             assert!(plan.contains(expected), "{plan}");
