@@ -30,6 +30,8 @@ use crate::save::millis;
 const MAX_STEP: Duration = Duration::from_secs(2);
 /// The maximum length of a gossiped text, in characters.
 const MAX_TEXT: usize = 600;
+/// A failed proof is repeated after this time, so that its alarm ends soon after a repair.
+const PROOF_RETRY: Duration = Duration::from_secs(30);
 
 /// The extent to which a node's heads in the bucket cover its queues.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -253,7 +255,9 @@ impl RestorePoints {
         while markers.changed().await.is_ok() {
             // A new controller continues its predecessor's schedule.
             let interval = self.archiver.settings().proof_interval;
-            let is_recent = |proof: &Proof| clock::wall().abs_diff(proof.point) < millis(interval);
+            let retry = interval.min(PROOF_RETRY);
+            let pause_after = |proof: &Proof| if proof.result.error.is_some() { retry } else { interval };
+            let is_recent = |proof: &Proof| clock::wall().abs_diff(proof.point) < millis(pause_after(proof));
             if self.known.lock().verdict.proof.as_ref().is_some_and(is_recent) {
                 continue;
             }
@@ -262,7 +266,8 @@ impl RestorePoints {
                 result.error = result.error.map(shorten);
                 self.known.lock().proof = Some(Proof { point, result });
             }
-            tokio::time::sleep(interval).await;
+            let pause = self.known.lock().proof.as_ref().map_or(retry, pause_after);
+            tokio::time::sleep(pause).await;
             // The node may no longer be the controller.
             markers.mark_unchanged();
         }
