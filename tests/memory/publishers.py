@@ -54,7 +54,7 @@ class Publishers(unittest.TestCase):
 
     def test_small_messages_to_many_queues(self):
         declare(self.cluster, names("copy", 1000))
-        self.flood("amq.fanout", scaled(50), 20)
+        self.flood("amq.fanout", scaled(500), 2)
 
     def test_interleaved_channels(self):
         channels = range(1, 5)

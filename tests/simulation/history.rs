@@ -47,6 +47,7 @@ pub(crate) enum Setting {
     ShardCache(usize),
     ShardTails(usize),
     ShardCopies(usize),
+    ShardIdleSessions(usize),
     BurstBytes(usize),
     ReadBytes(usize),
     ResendBytes(usize),

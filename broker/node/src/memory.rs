@@ -14,6 +14,9 @@ const BYTES_PER_SHARD: usize = 96 << 20;
 /// The state of an unacknowledged message on its leader and its consumer's node, including the tables' spare capacity.
 const BYTES_PER_UNACKED: usize = 256;
 
+/// The state of a publisher's session in one queue: on its entry node, and in both session tables of the leader.
+const BYTES_PER_SESSION: usize = 1024;
+
 /// Creates the spool for the output of slow clients. It leaves the free space that the disk alarm protects.
 pub(super) fn spool(config: &Config, budget: &Budget) -> Spool {
     let min_free = alarms::measure(&config.alarms, &config.node.data).disk_free_limit;
@@ -42,9 +45,15 @@ pub(super) fn fit_shards(settings: warren_shard::Settings, count: usize, memory:
         shard_tails: settings.shard_tails.min(share(Purpose::Tails)),
         shard_copies: settings.shard_copies.min(share(Purpose::Copies)),
         shard_unacked: (memory.limit() / 2 / count / BYTES_PER_UNACKED) as u64,
+        shard_idle_sessions: memory.limit() / 8 / count / BYTES_PER_SESSION,
         burst_bytes: settings.burst_bytes.min(share(Purpose::Deliveries)),
         ..settings
     }
+}
+
+/// The bytes that MQTT's sessions and retained messages may take, in all virtual hosts together.
+pub(super) fn mqtt_state_bytes(memory: &Budget) -> usize {
+    memory.limit() / 2
 }
 
 /// Trades speed for memory in the store's allocator, if the blocks that it retains would matter.
@@ -97,7 +106,7 @@ pub struct OversizedLimit {
 }
 
 /// The limits that are too high for a node with `total` bytes of memory. The budget cannot enforce them: one message of any
-/// size passes each pool, and retained messages never leave memory.
+/// size passes each pool, and the retained messages of one virtual host would displace all other state of MQTT.
 #[must_use]
 pub fn oversized_limits(config: &Config, total: u64) -> Vec<OversizedLimit> {
     let mut limits = Vec::new();

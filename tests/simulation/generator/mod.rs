@@ -99,6 +99,7 @@ fn settings(rng: &mut Rng) -> Vec<Setting> {
         Setting::ShardTails(rng.one_of([512, 4_096, 1 << 20])),
         Setting::ShardCopies(rng.one_of([1_024, 32_768, 1 << 20, 1 << 20])),
         Setting::BurstBytes(rng.one_of([64, 1 << 20])),
+        Setting::ShardIdleSessions(rng.one_of([0, 8, 1 << 20])),
     ]
 }
 

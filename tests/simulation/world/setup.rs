@@ -32,6 +32,7 @@ fn settings(history: &History) -> Settings {
             Setting::ShardCache(bytes) => settings.shard_cache = bytes,
             Setting::ShardTails(bytes) => settings.shard_tails = bytes,
             Setting::ShardCopies(bytes) => settings.shard_copies = bytes,
+            Setting::ShardIdleSessions(count) => settings.shard_idle_sessions = count,
             Setting::BurstBytes(bytes) => settings.burst_bytes = bytes,
             Setting::ReadBytes(bytes) => settings.read_bytes = bytes,
             Setting::ResendBytes(bytes) => settings.resend_bytes = bytes,

@@ -12,9 +12,9 @@ pub(crate) struct Budget {
     /// The bytes of bodies that leaders keep for their next deliveries.
     pub(crate) cached: usize,
     /// The queues that may have such bodies.
-    pub(crate) caching: BTreeSet<QueueId>,
-    /// The queue whose cache was evicted last.
-    last_evicted: QueueId,
+    pub(crate) caching: Rotation,
+    /// The queues that may have idle sessions of this node's publishers.
+    pub(crate) with_idle_sessions: Rotation,
     /// As of each queue's last turn.
     pub(crate) held: Held,
     pub(crate) lanes: Lanes,
@@ -31,6 +31,8 @@ pub(crate) struct Held {
     pub(crate) parked: usize,
     /// The number of messages that consumers hold.
     pub(crate) unacked: u64,
+    /// The number of this node's sessions that have no unanswered publish.
+    pub(crate) idle_sessions: usize,
 }
 
 impl Budget {
@@ -41,13 +43,36 @@ impl Budget {
         self.held.moving = self.held.moving - part.moving + new.moving;
         self.held.parked = self.held.parked - part.parked + new.parked;
         self.held.unacked = self.held.unacked - part.unacked + new.unacked;
+        self.held.idle_sessions = self.held.idle_sessions - part.idle_sessions + new.idle_sessions;
         *part = new;
     }
+}
 
-    /// Chooses the queue that has to drop its cache. The queues take turns.
-    pub(crate) fn next_to_evict(&mut self) -> Option<QueueId> {
-        let later = self.caching.range(self.last_evicted..).find(|queue| **queue != self.last_evicted);
-        self.last_evicted = *later.or(self.caching.first())?;
-        self.caching.take(&self.last_evicted)
+/// Queues that take turns at freeing memory.
+#[derive(Debug, Default)]
+pub(crate) struct Rotation {
+    queues: BTreeSet<QueueId>,
+    /// The queue that had the last turn.
+    last: QueueId,
+}
+
+impl Rotation {
+    pub(crate) fn insert(&mut self, queue: QueueId) {
+        self.queues.insert(queue);
+    }
+
+    pub(crate) fn remove(&mut self, queue: QueueId) {
+        self.queues.remove(&queue);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// Removes and returns the queue whose turn it is.
+    pub(crate) fn pop(&mut self) -> Option<QueueId> {
+        let later = self.queues.range(self.last..).find(|queue| **queue != self.last);
+        self.last = *later.or(self.queues.first())?;
+        self.queues.take(&self.last)
     }
 }

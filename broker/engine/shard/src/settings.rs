@@ -55,6 +55,8 @@ pub struct Settings {
     pub shard_copies: usize,
     /// The number of unacknowledged messages in the queues of the shard beyond which consumers get a small prefetch.
     pub shard_unacked: u64,
+    /// The number of sessions without unanswered publishes that this shard and its counterparts on the other nodes keep.
+    pub shard_idle_sessions: usize,
     /// Bytes that one stream sends to all of its readers in one turn.
     pub burst_bytes: usize,
     /// The size of one read of the log for deliveries, in bytes.
@@ -106,6 +108,7 @@ impl Settings {
             shard_tails: 256 << 20,
             shard_copies: 256 << 20,
             shard_unacked: u64::MAX,
+            shard_idle_sessions: usize::MAX,
             burst_bytes: 64 << 20,
             read_bytes: 256 << 10,
             transfer_messages: 1_024,

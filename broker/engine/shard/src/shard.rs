@@ -199,6 +199,7 @@ impl Shard {
             }
         }
         self.resume_publishes(effects);
+        self.suspend_idle_sessions(effects);
         let touched = std::mem::take(&mut self.touched);
         let (mut to_disk, mut to_store) = (Vec::new(), Vec::new());
         for queue in &touched {

@@ -430,6 +430,18 @@ impl QueueClient {
         }
     }
 
+    /// The number of sessions that can be suspended now. That needs a connected leader.
+    pub(crate) fn idle_sessions(&self) -> usize {
+        if self.attached { self.publishers.idle() } else { 0 }
+    }
+
+    /// Frees the state of the [idle sessions](Self::idle_sessions) on this node and on the queue's replicas.
+    pub(crate) fn suspend_idle_sessions(&mut self) {
+        if self.attached {
+            self.publishers.suspend_idle(&mut self.out);
+        }
+    }
+
     /// Bounds the state that is kept only for a new leader.
     pub(crate) fn trim(&mut self, settings: &Settings) {
         self.publishers.trim(settings);

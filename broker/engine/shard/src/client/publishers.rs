@@ -59,6 +59,8 @@ struct PublishingSession {
     last: u64,
     /// Its channel is closed, so the session ends when nothing is pending.
     closed: bool,
+    /// It is counted in [`Publishers::idle`].
+    is_idle: bool,
     answers: Answers,
     /// The sequence number from which the leader last requested a resend, and the time of that resend.
     again: Option<(u64, Moment)>,
@@ -105,6 +107,8 @@ pub(super) struct Publishers {
     answered: Vec<Session>,
     /// Sessions that ended recently.
     ended: VecDeque<Session>,
+    /// The number of clients' sessions whose channels have all their answers.
+    idle: usize,
 }
 
 fn add(ranges: &mut Vec<(u64, u64)>, publish: &Publish) {
@@ -165,6 +169,9 @@ impl Publishers {
     pub(super) fn publish(&mut self, now: Moment, session: Session, messages: Vec<(u64, Message)>) -> Option<ToLeader> {
         let last = messages.last().map(|(sequence, message)| last_sequence(*sequence, message))?;
         let publisher = self.sessions.entry(session).or_default();
+        if std::mem::take(&mut publisher.is_idle) {
+            self.idle -= 1;
+        }
         let prev = std::mem::replace(&mut publisher.last, last);
         publisher.pending.extend(messages.iter().map(|(sequence, message)| {
             let bytes = size(message);
@@ -306,6 +313,9 @@ impl Publishers {
             if publisher.pending.is_empty() {
                 // Each channel has a session in every queue that it publishes to, so idle ones must keep no capacity.
                 publisher.pending = VecDeque::new();
+                let is_idle = !over && session.kind == SessionKind::Client;
+                self.idle = self.idle + usize::from(is_idle) - usize::from(publisher.is_idle);
+                publisher.is_idle = is_idle;
             }
             if !confirmed.is_empty() {
                 replies.push((session.connection, session.channel, ToChannel::Confirmed(queue, confirmed)));
@@ -325,6 +335,24 @@ impl Publishers {
             }
         }
         self.answered = answered;
+    }
+
+    /// The number of sessions that [`Self::suspend_idle`] would remove.
+    pub(super) fn idle(&self) -> usize {
+        self.idle
+    }
+
+    /// Removes the idle sessions here and from the leader's table. None of their publishes will be sent again, and their
+    /// next publish names no predecessor, so it enters the table like a first one (§4.8).
+    ///
+    /// They are not added to `ended`: repeated to a new leader, such an end could follow a later publish.
+    pub(super) fn suspend_idle(&mut self, out: &mut Vec<ToLeader>) {
+        let removed = self.sessions.extract_if(|_, publisher| publisher.is_idle);
+        let mut sessions: Vec<Session> = removed.map(|(session, _)| session).collect();
+        sessions.sort_unstable();
+        out.extend(sessions.into_iter().map(|session| ToLeader::EndSession { session }));
+        self.sessions.shrink_to_fit();
+        self.idle = 0;
     }
 
     /// Forgets the oldest of the sessions that ended recently.

@@ -5,6 +5,7 @@ use warren_replication::message::MirrorMessage;
 
 use super::{LocalQueue, Turn};
 use crate::budget::{Budget, Held};
+use crate::client::QueueClient;
 use crate::leader::LeaderSide;
 use crate::leader::queue::Leader;
 
@@ -30,14 +31,29 @@ impl LocalQueue {
         let moving = self.leader().map_or(0, Leader::moving_bytes);
         let unacked = self.leader().map_or(0, Leader::unacked);
         let parked = self.parked.iter().map(body_bytes).sum();
-        budget.update(&mut self.held, Held { tail, moving, parked, unacked });
+        let idle_sessions = self.client.as_deref().map_or(0, QueueClient::idle_sessions);
+        budget.update(&mut self.held, Held { tail, moving, parked, unacked, idle_sessions });
+        if !self.has_idle_sessions && idle_sessions > 0 {
+            self.has_idle_sessions = true;
+            budget.with_idle_sessions.insert(self.queue);
+        }
         if !self.is_caching && self.leading.as_ref().is_some_and(LeaderSide::has_cache) {
             self.is_caching = true;
             budget.caching.insert(self.queue);
         }
     }
 
-    /// Drops the cached bodies. Whoever needs one of them later reads it from the log.
+    /// Suspends the sessions of this node that have no unanswered publish.
+    pub(crate) fn suspend_idle_sessions(&mut self, turn: &mut Turn<'_>) {
+        self.has_idle_sessions = false;
+        if let Some(client) = self.client_mut() {
+            client.suspend_idle_sessions();
+        }
+        let held = Held { idle_sessions: 0, ..self.held };
+        turn.budget.update(&mut self.held, held);
+    }
+
+    /// Drops the cached bodies. Later deliveries read them from the log.
     pub(crate) fn evict_cache(&mut self, budget: &mut Budget) {
         self.is_caching = false;
         match &mut self.leading {

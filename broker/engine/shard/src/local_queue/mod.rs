@@ -100,6 +100,8 @@ pub(crate) struct LocalQueue {
     held: Held,
     /// It is on the list of queues whose caches can be evicted.
     is_caching: bool,
+    /// It is on the list of queues whose idle sessions can be suspended.
+    has_idle_sessions: bool,
     /// Whether its last turn left it with progress to report to the archiver.
     pub(crate) has_archive_progress: bool,
     /// Its leader side may have work at the end of this turn.
@@ -489,7 +491,8 @@ impl LocalQueue {
             self.drop_copy(turn);
         }
         turn.budget.update(&mut self.held, Held::default());
-        turn.budget.caching.remove(&self.queue);
+        turn.budget.caching.remove(self.queue);
+        turn.budget.with_idle_sessions.remove(self.queue);
         if let Some(mut client) = self.client.take() {
             client.pacing.release(&mut turn.budget.lanes);
             client.into_inner().deleted(self.queue, &mut turn.effects.replies);

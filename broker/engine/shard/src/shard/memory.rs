@@ -1,6 +1,7 @@
 //! Shares the shard's memory among its queues.
 
 use super::Shard;
+use crate::local_queue::LocalQueue;
 use crate::step::{Effects, MemoryUse};
 
 impl Shard {
@@ -28,10 +29,21 @@ impl Shard {
         }
     }
 
+    /// Suspends idle sessions until they are within their limit.
+    pub(super) fn suspend_idle_sessions(&mut self, effects: &mut Effects) {
+        // The sessions of all entry nodes may be in the tables of the same replicas.
+        let limit = self.cluster.settings.shard_idle_sessions / (self.cluster.links.len() + 1);
+        while self.budget.held.idle_sessions > limit
+            && let Some(queue) = self.budget.with_idle_sessions.pop()
+        {
+            self.with_existing(queue, effects, LocalQueue::suspend_idle_sessions);
+        }
+    }
+
     /// Evicts caches until they are within their limit. This follows the turn's deliveries, so no read is in vain.
     pub(super) fn evict_caches(&mut self) {
         while self.budget.cached > self.cluster.settings.shard_cache
-            && let Some(queue) = self.budget.next_to_evict()
+            && let Some(queue) = self.budget.caching.pop()
         {
             if let Some(local) = self.queues.get_mut(&queue) {
                 local.evict_cache(&mut self.budget);

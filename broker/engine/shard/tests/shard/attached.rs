@@ -6,7 +6,7 @@ use warren_queue_messages::{
     ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, Share, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
+use warren_replication::types::{Clock, Confirm, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::step::{Effects, Input, Local, QueueInfo, ToChannel};
 use warren_shard::{Settings, Shard};
 
@@ -231,4 +231,33 @@ fn many_queues_start_to_use_a_new_link_in_batches() {
     let last: Vec<u64> = (2_001..=2_500).filter(|queue| *queue != 2_400).collect();
     assert_eq!(claims(&mut shard, vec![Input::Greet(LEADER.node)]), last);
     assert_eq!(shard.greeting().count(), 0);
+}
+
+const SESSION: Session = Session::new(ME, 1, 1, 0);
+
+fn publish(sequence: u64) -> Input {
+    Input::Local(QUEUE, Local::Publish { session: SESSION, messages: vec![(sequence, Message::default())] })
+}
+
+fn confirmed(sequence: u64) -> Input {
+    let confirms = vec![Confirm { first: sequence, last: sequence, offset: None }];
+    from_leader(ToEntry::Confirmed { session: SESSION, confirms })
+}
+
+/// An end that followed an unanswered publish would let the leader store a resent copy.
+#[test]
+fn a_session_is_suspended_only_while_all_its_publishes_are_answered() {
+    let mut shard = Shard::new(ME, Settings { shard_idle_sessions: 0, ..crate::settings() });
+    turn(&mut shard, [Input::Lease(Moment(u64::MAX)), elected(1), Input::LinkUp(LEADER), consume(1, false, false)]);
+    turn(&mut shard, [publish(1), publish(2)]);
+    assert_eq!(turn(&mut shard, [confirmed(1)]), []);
+    assert_eq!(turn(&mut shard, [Input::Tick]), []);
+    turn(&mut shard, [confirmed(2)]);
+    assert_eq!(turn(&mut shard, [Input::Tick]), [ToLeader::EndSession { session: SESSION }]);
+
+    let sent = turn(&mut shard, [publish(3)]);
+    assert!(matches!(sent.as_slice(), [ToLeader::Publish { floor: 3, prev: 0, .. }]), "{sent:?}");
+    let resent = turn(&mut shard, [elected(2)]);
+    assert!(matches!(resent.last(), Some(ToLeader::Publish { floor: 3, .. })), "{resent:?}");
+    assert!(!resent.contains(&ToLeader::EndSession { session: SESSION }), "{resent:?}");
 }

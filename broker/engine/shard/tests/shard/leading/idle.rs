@@ -1,9 +1,12 @@
 //! Idle queues free their memory, and clients do not notice.
 
+use warren_message::Message;
 use warren_replication::message::SettleReason;
+use warren_replication::types::Session;
+use warren_shard::Settings;
 use warren_shard::step::{Input, Local, ToChannel};
 
-use super::node::{ME, Node, PEER, found, key};
+use super::node::{ME, Node, PEER, QUEUE, count, counted, found, key};
 
 fn idle(node: &mut Node) {
     node.wait(5 * crate::settings().sleep_after);
@@ -91,4 +94,22 @@ fn an_idle_empty_queue_releases_its_log_if_that_is_worth_a_checkpoint() {
         assert_eq!(status.checkpoint, if is_worth { status.log.0 } else { 0 });
         assert_eq!(node.shard.asleep(), 1);
     }
+}
+
+#[test]
+fn idle_sessions_leave_the_table_and_their_channels_publish_again() {
+    const CHANNELS: u64 = 100;
+    let mut node = Node::with(Settings { shard_idle_sessions: 10, ..crate::settings() });
+    for sequence in 1..=3 {
+        for connection in 1..=CHANNELS {
+            let session = Session::new(ME, connection, 1, 0);
+            let messages = vec![(sequence, Message::default())];
+            node.request([Local::Publish { session, messages }]);
+            let replies = node.sync();
+            assert!(matches!(replies.as_slice(), [ToChannel::Confirmed(..)]), "{replies:?}");
+            let sessions = node.shard.replica(QUEUE).unwrap().queue_state().sessions().iter().count();
+            assert!(sessions <= 12, "{sessions} sessions");
+        }
+    }
+    assert_eq!(node.request([count(1)]), [counted(1, 3 * CHANNELS)]);
 }

@@ -148,21 +148,25 @@ fn a_schedule_command_applies_in_the_publish_order_of_its_channel() {
 fn a_repeated_schedule_command_applies_once() {
     let mut node = Node::delay_queue();
     node.turn([Input::Registered(PEER.node, PEER.boot), Input::Live([ME, PEER].into()), Input::LinkUp(PEER)]);
-    let command = |node: &mut Node| {
+    let command = |node: &mut Node, ends_session: bool| {
         let properties =
             PropertiesBuilder { message_id: Some("a".into()), headers: Some(cancel()), ..Default::default() };
         let message = Message { exchange: "later".into(), properties: properties.encode(), ..Message::default() };
         let session = Session { process: PEER, ..SESSION };
         let publish = ToLeader::Publish { session, floor: 1, prev: 0, messages: vec![(1, message)] };
-        let messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(node.epoch), publish))];
+        let mut messages = vec![(QUEUE, QueueMessage::ToLeader(Epoch(node.epoch), publish))];
+        if ends_session {
+            messages.push((QUEUE, QueueMessage::ToLeader(Epoch(node.epoch), ToLeader::EndSession { session })));
+        }
         node.turn([Input::Peer { from: PEER, messages }]);
         node.run_until_idle();
     };
     node.publish_batch(&[("a", "old", delay(500))]);
-    command(&mut node);
+    command(&mut node, false);
     assert_eq!(node.scheduled(), []);
     node.publish_batch(&[("a", "new", delay(500))]);
-    command(&mut node);
+    command(&mut node, false);
+    command(&mut node, true);
     node.pass(1_000);
     assert_eq!(node.moved_bodies(), ["new"]);
 }

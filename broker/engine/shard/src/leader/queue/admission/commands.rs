@@ -71,6 +71,10 @@ impl Commands {
 
     /// Holds commands, and the publishes that follow them in their sessions. Returns the part that can be handled now.
     pub(super) fn hold(&mut self, message: ToLeader) -> Option<ToLeader> {
+        if let ToLeader::EndSession { session } = &message {
+            // Its channel has an answer to each of them. After the end, a repeated one would be taken for a new one.
+            self.held.remove(session);
+        }
         let ToLeader::Publish { session, floor, prev, mut messages } = message else { return Some(message) };
         if let Some(held) = self.held.get_mut(&session) {
             held.add(floor, prev, messages);
