@@ -151,7 +151,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The retained MQTT messages of vhost {{ $labels.vhost }} are near their limit"
-          runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/operations/mqtt-sessions.md"
+          runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size and the memory of the nodes. See docs/operations/mqtt-sessions.md"
       - alert: WarrenStandbyIsBehind
         expr: warren_standby_lag_age_seconds > 30 or warren_standby_lag_messages > 100000 or warren_standby_unknown_queues > 0
         for: 5m

@@ -73,7 +73,7 @@ tests:
           - exp_labels: {severity: warning, job: warren, instance: a, vhost: full}
             exp_annotations:
               summary: The retained MQTT messages of vhost full are near their limit
-              runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size. See docs/operations/mqtt-sessions.md"
+              runbook: "Delete some with `warren mqtt delete-retained`, or raise mqtt.max-retained-size and the memory of the nodes. See docs/operations/mqtt-sessions.md"
 
   - name: one consumer group falls behind while another catches up
     interval: 1m

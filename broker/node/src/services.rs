@@ -21,6 +21,7 @@ pub(super) fn mqtt(node: &Arc<Node>, clients: Arc<Clients>) -> MqttState {
         exchange: config.exchange.clone(),
         max_retained_size: config.max_retained_size.get(),
         max_sessions_size: config.max_sessions_size.get(),
+        memory_bytes: crate::memory::mqtt_state_bytes(&node.memory),
     };
     MqttState::new(node.clone(), clients, settings)
 }

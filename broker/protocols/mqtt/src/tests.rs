@@ -18,8 +18,12 @@ use crate::{MqttServer, Transport};
 fn node() -> Node {
     Node::with_queues(|broker, clients| {
         let config = MqttConfig::default();
-        let settings =
-            Settings { exchange: config.exchange.clone(), max_retained_size: 1 << 20, max_sessions_size: 1 << 20 };
+        let settings = Settings {
+            exchange: config.exchange.clone(),
+            max_retained_size: 1 << 20,
+            max_sessions_size: 1 << 20,
+            memory_bytes: 2 << 20,
+        };
         let state = MqttState::new(broker.clone(), clients.clone(), settings);
         tokio::spawn(state.clone().run());
         let anonymous = Credentials { user: String::new(), proof: Proof::Certificate };

@@ -328,7 +328,7 @@ impl MqttState {
         let counters = &self.node().counters;
         Statistics {
             vhosts: self.followers().iter().filter(|it| it.leader_epoch().is_some()).map(|it| it.totals()).collect(),
-            retained_limit: self.node().settings.max_retained_size,
+            retained_limit: self.node().retained_limit(),
             takeovers: counters.takeovers.load(Relaxed),
             wills_published: counters.wills_published.load(Relaxed),
             wills_dropped: counters.wills_dropped.load(Relaxed),

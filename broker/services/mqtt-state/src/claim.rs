@@ -150,13 +150,7 @@ impl MqttState {
             let follower = service.follower_or_create(&access.vhost).await?;
             follower.wait_for(Offset(0)).await?;
             check_ownership(&follower, &access, &opened).await?;
-            let limit = follower.node.settings.max_sessions_size;
-            if !follower.state.read().sessions.has_room_for(&opened, limit) {
-                return Err(StateError::Limit(format!(
-                    "the sessions of vhost '{}' would exceed mqtt.max-sessions-size of {limit} bytes",
-                    access.vhost
-                )));
-            }
+            follower.check_sessions_size(&opened)?;
             Claim::acquire(follower, opened).await
         })
     }
@@ -272,7 +266,7 @@ impl Claim {
     /// yet, so call [`Self::sync`] before a message is rejected.
     #[must_use]
     pub fn has_room_for(&self, publication: &Publication<'_>) -> bool {
-        self.0.follower.has_room_for(publication)
+        self.0.follower.check_retained_size(publication).is_ok()
     }
 
     /// Replaces the topic's retained message, or deletes it if the payload is empty. The changes are stored in the order of

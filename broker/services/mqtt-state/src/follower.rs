@@ -15,6 +15,7 @@ use warren_catalog::mqtt::TOMBSTONE_RETENTION;
 use warren_client_layer::report::Protocol;
 use warren_client_layer::streams::{Fetch, Offset, QueueId, Start, Stored, Stream, StreamError, Streams};
 use warren_membership::clock;
+use warren_memory::Reservation;
 use warren_message::Message;
 
 use crate::claim::Slot;
@@ -43,6 +44,8 @@ pub(crate) struct Follower {
     pub(crate) owner: Owner,
     /// Lock it before the catalog and the slots.
     pub(crate) state: RwLock<State>,
+    /// The size of `state` in the node's pool.
+    charge: Mutex<Reservation>,
     pub(crate) searches: Searches,
     /// The offset before which all records are applied; `None` while the state is being loaded.
     pub(crate) applied: watch::Sender<Option<Offset>>,
@@ -71,6 +74,7 @@ impl Follower {
             vhost: vhost.to_owned(),
             owner: Owner { lineage, process: node.broker.process() },
             state: RwLock::default(),
+            charge: Mutex::new(node.memory.charge(0)),
             searches: Searches::default(),
             applied: watch::Sender::new(None),
             imported_at: AtomicU64::new(0),
@@ -203,11 +207,13 @@ impl Follower {
                 state.sessions.standings(&client_id).for_each(|(id, standing)| notify(id, standing));
             }
         }
+        self.charge.lock().resize(state.bytes());
     }
 
     fn replace(&self, loaded: State) {
         let mut state = self.state.write();
         *state = loaded;
+        self.charge.lock().resize(state.bytes());
         for (number, slot) in self.slots.lock().iter() {
             match state.sessions.standing(Id { owner: self.owner, number: *number }) {
                 Some(standing) => _ = slot.update(standing),

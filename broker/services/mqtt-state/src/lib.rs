@@ -20,6 +20,7 @@ mod admin;
 mod claim;
 mod error;
 mod follower;
+mod limits;
 pub mod queues;
 mod record;
 mod retaining;

@@ -23,11 +23,6 @@ pub(crate) enum Source {
 }
 
 impl Follower {
-    /// Whether the message fits under the limit, according to this node's copy of the state.
-    pub(crate) fn has_room_for(&self, publication: &Publication<'_>) -> bool {
-        self.state.read().retained.has_room_for(publication, self.node.settings.max_retained_size)
-    }
-
     /// The messages to append for a retained message. Append them before those of the client's next call. `id` must be
     /// above that of the connection's earlier publishes; a will is stored only once for an `id`.
     ///
@@ -40,13 +35,11 @@ impl Follower {
         id: Id,
         publication: &Publication<'_>,
     ) -> Result<Vec<Message>, StateError> {
-        let (vhost, limit, lineage) = (&self.vhost, self.node.settings.max_retained_size, self.owner.lineage);
-        if !self.has_room_for(publication) {
+        if let Err(error) = self.check_retained_size(publication) {
             self.node.counters.retained_rejected.fetch_add(1, Relaxed);
-            return Err(StateError::Limit(format!(
-                "the retained messages of vhost '{vhost}' would exceed mqtt.max-retained-size of {limit} bytes"
-            )));
+            return Err(error);
         }
+        let lineage = self.owner.lineage;
         let hash = digest(&SHA256, client_id.as_bytes());
         let name: Bytes = lineage.0.to_be_bytes().iter().chain(hash.as_ref().iter().take(16)).copied().collect();
         let epoch = match source {

@@ -14,6 +14,7 @@ use warren_broker::ports::Broker;
 use warren_catalog::{Capability, Command, State, standby};
 use warren_client_layer::Clients;
 use warren_membership::clock;
+use warren_memory::Pool;
 use warren_replication::types::QueueId;
 
 use crate::error::StateError;
@@ -37,6 +38,8 @@ pub struct Settings {
     pub max_retained_size: u64,
     /// The most bytes of sessions and wills in one virtual host.
     pub max_sessions_size: u64,
+    /// The most bytes of both kinds in all virtual hosts together.
+    pub memory_bytes: usize,
 }
 
 /// MQTT's state on one node, for all virtual hosts. Clones share it.
@@ -53,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) settings: Settings,
+    /// Holds the state of all followers. Only clients can free it, so nothing waits for this pool.
+    pub(crate) memory: Pool,
     pub(crate) counters: Counters,
     pub(crate) stop: CancellationToken,
     pub(crate) started_at: Instant,
@@ -91,9 +96,16 @@ impl MqttState {
     /// a state stream.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, clients: Arc<Clients>, settings: Settings) -> Self {
-        let (counters, stop, last_number) = Default::default();
-        let node =
-            Arc::new(Node { broker, clients, settings, counters, stop, started_at: Instant::now(), last_number });
+        let node = Arc::new(Node {
+            broker,
+            clients,
+            memory: Pool::new(settings.memory_bytes),
+            settings,
+            counters: Counters::default(),
+            stop: CancellationToken::new(),
+            started_at: Instant::now(),
+            last_number: AtomicU64::new(0),
+        });
         Self(Arc::new(Service { node, followers: Mutex::default() }))
     }
 

@@ -51,7 +51,8 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
     if publishing.is_empty() {
         return Ok(records);
     }
-    let lacks_room = |encoded| Publication::parse(encoded).is_some_and(|it| it.retain && !follower.has_room_for(&it));
+    let lacks_room =
+        |encoded| Publication::parse(encoded).is_some_and(|it| it.retain && follower.check_retained_size(&it).is_err());
     if publishing.iter().any(|(_, _, encoded, _)| lacks_room(encoded)) {
         // A deletion may be committed, but not applied yet.
         follower.sync().await?;

@@ -102,8 +102,12 @@ fn services(cluster: &Arc<FakeCluster>) -> Services {
     let empty = Arc::new(Empty(cluster.clone()));
     let registry = Arc::<Registry>::default();
     let clients = Clients::new(cluster.clone(), Arc::clone(&registry), warren_client_layer::Settings::default());
-    let mqtt =
-        warren_mqtt_state::Settings { exchange: "amq.topic".to_owned(), max_retained_size: 0, max_sessions_size: 0 };
+    let mqtt = warren_mqtt_state::Settings {
+        exchange: "amq.topic".to_owned(),
+        max_retained_size: 0,
+        max_sessions_size: 0,
+        memory_bytes: 0,
+    };
     let mqtt = warren_mqtt_state::MqttState::new(cluster.clone(), Arc::clone(&clients), mqtt);
     Services {
         cluster: cluster.clone(),

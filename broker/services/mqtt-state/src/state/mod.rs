@@ -43,6 +43,11 @@ impl State {
         None
     }
 
+    /// The bytes that count for the limits.
+    pub(crate) fn bytes(&self) -> usize {
+        usize::try_from(self.sessions.bytes() + self.retained.bytes()).unwrap_or(usize::MAX)
+    }
+
     /// The deletions of records that have no effect any more.
     pub(crate) fn garbage(&self, now: u64) -> impl Iterator<Item = Record> {
         self.sessions.orphans().cloned().chain(self.retained.obsolete(now).map(Key::Expiring)).map(Record::Deleted)
