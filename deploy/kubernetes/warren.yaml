@@ -160,7 +160,8 @@ spec:
           lifecycle:
             # A rollout does not wait for other pods that are down, and older versions of Kubernetes
             # ignore minReadySeconds. This hook waits up to four minutes for those pods and for mirrors
-            # that are catching up. The Service then needs time to stop sending new clients here.
+            # that are catching up. The pause lets the Service stop sending new clients here. It comes
+            # first, so that no other pod begins to stop between the last check and this pod's stop.
             preStop:
               exec:
                 command:
@@ -171,8 +172,8 @@ spec:
                       exec 3<>/dev/tcp/127.0.0.1/15672 && printf 'GET /health/stoppable HTTP/1.0\r\n\r\n' >&3 &&
                         read -r -t 5 _ status _ <&3 && [[ $status == 503 ]] && grep -q 'stopping this node' <&3
                     }
-                    while ((SECONDS < 240)) && is_needed; do sleep 1; done
                     sleep 5
+                    while ((SECONDS < 245)) && is_needed; do sleep 1; done
           resources:
             requests: {cpu: "1", memory: 2Gi}
             # Publishers are held back at 40 % of it.
