@@ -18,5 +18,7 @@ fi
 if [[ -z ${WARREN_COMMIT-} && -e .git ]] && commit=$(git rev-parse --verify --quiet HEAD); then
     export WARREN_COMMIT=${commit:0:8}
 fi
+# Several checkouts may share this directory.
+if [[ -n ${CARGO_TARGET_DIR-} && -e .git ]]; then deploy/reuse_builds.sh "$CARGO_TARGET_DIR"; fi
 export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/deploy/rustc.sh}
 exec cargo "$@"

@@ -12,7 +12,7 @@ use crate::sim::generator::{Family, generate};
 use crate::sim::violation::Kind;
 use crate::{model, scenarios, sim};
 
-const HISTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/histories");
+const HISTORIES: &str = "histories";
 
 mutations! {
     ConfirmBeforeSlowestMirror => LeaderLacksCommit,

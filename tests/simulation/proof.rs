@@ -10,7 +10,7 @@ use crate::generator::{Family, generate};
 use crate::runner::play;
 use crate::violation::Kind;
 
-const HISTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/histories");
+const HISTORIES: &str = "histories";
 
 mutations! {
     ServeBeforeInherited => MessageStuck,

@@ -165,7 +165,7 @@ mod tests {
 
     #[tokio::test]
     async fn encrypted_keys_and_v1_certificates_connect() {
-        let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/tls/fixtures");
+        let fixtures = "../../security/tls/fixtures";
         let file = |name: &str| format!("{fixtures}/{name}").into();
         let server = warren_tls::Server::new(warren_tls::ServerSettings {
             certificate: file("v1.pem"),

@@ -10,7 +10,10 @@ pub fn list(kinds: &[impl Debug]) -> String {
 
 /// Replaces the table with this name.
 pub fn replace_table(name: &str, table: &str) {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/PROOF.md");
+    // Tests run in the directory of their crate.
+    let directory = std::env::current_dir().expect("the working directory exists");
+    let mut candidates = directory.ancestors().map(|root| root.join("docs/internals/PROOF.md"));
+    let file = &candidates.find(|path| path.exists()).expect("the test runs in the source tree");
     let (begin, end) = (format!("<!-- {name}: written by `make proof` -->\n\n"), format!("\n<!-- end of {name} -->"));
     let page = std::fs::read_to_string(file).expect("the page is readable");
     let (before, rest) = page.split_once(&begin).expect("the page marks the start of the table");

@@ -6,7 +6,7 @@ use warren_replication::mutation::{self, Mutation};
 use super::history::generate;
 use super::{Kind, run};
 
-const HISTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/partitions/histories");
+const HISTORIES: &str = "partitions/histories";
 
 mutations! {
     AcceptMisrouted => GroupOrder,

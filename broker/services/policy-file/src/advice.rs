@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn the_sample_files_are_valid_without_warnings() {
         for sample in ["policy.toml", "remote.toml", "sites.toml", "sites-queues.toml"] {
-            let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../deploy").join(sample);
+            let sample = Path::new("../../../deploy").join(sample);
             let policies = read(&sample).unwrap().policies;
             assert!(!policies.is_empty());
             assert_eq!(warnings(&policies, None), Vec::<String>::new());
