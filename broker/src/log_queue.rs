@@ -1,4 +1,4 @@
-//! Decouples the node from the reader of its log. A pipe, socket or terminal blocks its writer when nobody reads, so a
+//! Decouples the node from the reader of its log. A full pipe, socket or terminal blocks its writer, so a
 //! thread writes to it from a bounded queue. Regular files are written directly, and lose no line in a crash.
 
 use std::backtrace::{Backtrace, BacktraceStatus};

@@ -24,7 +24,7 @@ pub fn watch_signals() -> io::Result<()> {
         flag::register(signal, Arc::clone(&IS_STOP_REQUESTED))?;
         flag::register_conditional_shutdown(signal, 0, Arc::clone(&EXITS_ON_SIGNAL))?;
     }
-    // It reloads the policy file, and must not end a node that has none.
+    // SIGHUP reloads the policy file, and must not terminate a node that has none.
     flag::register(SIGHUP, Arc::default()).map(drop)
 }
 

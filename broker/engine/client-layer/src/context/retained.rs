@@ -23,7 +23,7 @@ enum Kind {
     Other,
 }
 
-/// What a connection retains.
+/// The memory that a connection retains.
 #[derive(Debug, Default)]
 pub(super) struct Totals {
     /// By [`Kind`].

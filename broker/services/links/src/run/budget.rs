@@ -99,7 +99,7 @@ impl Run<'_> {
             return Turn::new(true);
         }
         *is_admitted = incoming > 0;
-        // A read is accounted for afterwards, and many idle runs can wake up at once.
+        // A read is charged only afterwards, and many idle runs can wake up together.
         let is_limited = intake.is_exhausted() || usage.moving + incoming == 0;
         Turn::new(false).reading_at_most(if is_limited { 2 * FREE_BYTES } else { usize::MAX })
     }
