@@ -222,6 +222,7 @@ impl LocalQueue {
         }
         let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
         let of = (self.queue, copy.life, &*copy.replica);
+        leader.unblock_requests();
         for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {
                 continue;
@@ -236,6 +237,9 @@ impl LocalQueue {
             let is_statistics = matches!(reader, Reader::Statistics);
             let read = ReadRequest { index, outlet, ..turn.reads.start(of, reader, first, max_bytes) };
             seek.asked(read.request, wanted);
+            if matches!(reader, Reader::MessageIndex) {
+                leader.asked_bucket();
+            }
             // After a failover of many queues, their statistics must not delay their deliveries.
             turn.effects.reads.extend(if is_statistics { turn.reads.start_background(read) } else { Some(read) });
         }

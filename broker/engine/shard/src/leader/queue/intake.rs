@@ -41,7 +41,9 @@ pub(super) struct Intake {
     /// acknowledgements must recognize them without the bucket.
     pinned: RangeSet,
     source: Source,
-    /// `None` until the bucket has been too slow for this leader.
+    /// Whether the last read that was started goes to the bucket.
+    asks_bucket: bool,
+    /// `None` until this leader has stopped waiting for the bucket.
     postponed: Option<Box<Postponed>>,
     /// Nothing is delivered before everything below this offset has been examined.
     inherited: u64,
@@ -86,6 +88,7 @@ impl Intake {
             absent: RangeSet::default(),
             pinned: RangeSet::default(),
             source: Source::Store,
+            asks_bucket: false,
             postponed: None,
             inherited: 0,
             reranked: 0,
@@ -230,6 +233,7 @@ impl Intake {
         if self.seek.is_reading() {
             return None;
         }
+        self.asks_bucket = false;
         let Some(first) = self.unexamined.first().or_else(|| self.first_postponed()) else {
             self.source = Source::Store;
             return None;

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use warren_queue_messages::ToLeader;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Index, Moment, Offset};
@@ -31,6 +32,25 @@ impl Leader {
     /// Whether deliveries wait for the metadata of offloaded messages.
     pub(crate) fn awaits_bucket(&self) -> bool {
         self.shared.intake.awaits_bucket()
+    }
+
+    /// The intake has started a read of message indexes.
+    pub(crate) fn asked_bucket(&mut self) {
+        self.shared.intake.asked_bucket();
+    }
+
+    /// Postpones the offloaded messages if a publish, a count, a purge or a delete would otherwise wait for the bucket.
+    pub(crate) fn unblock_requests(&mut self) {
+        let Shared { common, queries, intake, .. } = &mut self.shared;
+        if !intake.is_held_by_bucket() {
+            return;
+        }
+        let needs_no_order = |(_, request): &(_, ToLeader)| {
+            matches!(request, ToLeader::Count { .. } | ToLeader::Purge { .. } | ToLeader::Close { .. })
+        };
+        if self.admission.is_holding() || queries.has_non_gets() || common.waiting.iter().any(needs_no_order) {
+            intake.skip_bucket();
+        }
     }
 
     /// Starts the search for a local message at a local entry, because the log's nearest mark may be offloaded.

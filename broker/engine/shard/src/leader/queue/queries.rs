@@ -166,6 +166,11 @@ impl Queries {
         !self.gets.is_empty() || self.pending.iter().any(|pending| matches!(pending.query, Query::Get(_)))
     }
 
+    /// Whether a purge, a count or a close is pending.
+    pub(super) fn has_non_gets(&self) -> bool {
+        self.pending.iter().any(|pending| !matches!(pending.query, Query::Get(_)))
+    }
+
     /// The processes that have gets, due or not.
     pub(super) fn getters(&self) -> impl Iterator<Item = Process> {
         let pending = self.pending.iter().filter(|pending| matches!(pending.query, Query::Get(_)));

@@ -200,6 +200,38 @@ fn a_slow_bucket_does_not_delay_a_purge() {
 }
 
 #[test]
+fn a_count_or_a_purge_needs_no_answer_of_the_bucket() {
+    let mut node = ranked_backlog();
+    assert_eq!(node.ready(), 5);
+    node.consume();
+    node.serve_bucket_reads();
+    assert_eq!(received(&node.replies), "cad");
+    assert_eq!(purged(&mut ranked_backlog()), Some(5));
+}
+
+#[test]
+fn a_publish_under_a_byte_limit_needs_no_answer_of_the_bucket() {
+    let mut node = Node::new(Rules { max_bytes: Some(5), overflow: Overflow::RejectPublish, ..offloading() });
+    node.publish_all(&["a", "b"]);
+    node.offload();
+    node.elect();
+    assert!(matches!(node.publish("c", &plain())[..], [ToChannel::Confirmed { .. }]));
+    node.consume();
+    node.serve_bucket_reads();
+    assert_eq!(received(&node.replies), "abc");
+}
+
+#[test]
+fn a_purge_after_a_new_rule_needs_no_answer_of_the_bucket() {
+    let mut node = Node::new(offloading());
+    node.publish_all(&["a", "b"]);
+    node.offload();
+    node.rules.message_ttl = Some(60_000);
+    node.catalog();
+    assert_eq!(purged(&mut node), Some(2));
+}
+
+#[test]
 fn a_rule_that_is_added_during_an_outage_applies_when_the_bucket_is_back() {
     let mut node = Node::dead_lettering(offloading());
     node.publish_all(&["a", "b"]);

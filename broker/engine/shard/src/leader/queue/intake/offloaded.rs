@@ -1,4 +1,5 @@
-//! Examines offloaded messages in their message indexes, and *postpones* them if the bucket fails or is slow (§7.7).
+//! Examines offloaded messages in their message indexes, and *postpones* them if a request waits for that, or if the
+//! bucket fails or is slow (§7.7).
 //!
 //! Postponed messages are in the queue without their metadata, so they can be counted, claimed, settled and purged.
 //! Their order is unknown, so the queue delivers, expires and drops nothing until they have been examined.
@@ -17,8 +18,9 @@ use warren_replication::types::{Index, Moment};
 
 use super::{Examined, Intake};
 use crate::message_index::IndexedEntry;
+use crate::seek::Seek;
 
-/// How long requests wait for a bucket that keeps answering. A failover that ends within this time is exact.
+/// How long claims and settles wait for a bucket that keeps answering.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// Where the next read goes if its entry is local.
@@ -82,6 +84,22 @@ impl Intake {
             (Source::Bucket { .. }, Some(archive)) if !offloaded.is_empty() => offloaded.start..archive.end.next(),
             _ => offloaded,
         }
+    }
+
+    /// A read of message indexes has started.
+    pub(crate) fn asked_bucket(&mut self) {
+        self.asks_bucket = true;
+    }
+
+    /// Whether messages that are not postponed wait for an answer of the bucket.
+    pub(crate) fn is_held_by_bucket(&self) -> bool {
+        self.asks_bucket && self.seek.is_reading() && !self.unexamined.is_empty()
+    }
+
+    /// Abandons the pending read, so that the next one postpones the offloaded messages.
+    pub(crate) fn skip_bucket(&mut self) {
+        self.seek = Seek::default();
+        self.source = Source::FirstLocalEntry;
     }
 
     /// Examines those messages of an entry that wait for it.
