@@ -41,6 +41,9 @@ pub use restore::{Files, QueueOutcome, Restore};
 pub use save::{Summary, save};
 pub use storage::{Source, Target, is_archive};
 
+/// The remedies if a queue cannot be compared with the backup.
+const NOT_COMPARED_HINT: &str = "repeat the command later, or add --again and accept duplicates";
+
 /// Why a backup or restore failed as a whole.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -54,7 +57,9 @@ pub enum BackupError {
     #[error("nothing was restored, because the node's response cannot be read: {0}")]
     Plan(serde_json::Error),
     /// The queues of the backup still exist, and could not be compared with it.
-    #[error("nothing was restored, because the messages that the queues still have are not known: {0}")]
+    #[error(
+        "nothing was restored, because the messages that the queues still have are not known: {0}; {NOT_COMPARED_HINT}"
+    )]
     NotCompared(String),
     /// The cluster has topics whose partitions are other streams than in the backup.
     #[error("nothing was restored: {}; delete these topics in the cluster, or restore into another one", .0.join("; "))]

@@ -21,7 +21,7 @@ use super::parts::sha256;
 use super::positions::{self, Bounds};
 use super::save::numbers;
 use super::storage::Source;
-use super::{BackupError, records, topics};
+use super::{BackupError, NOT_COMPARED_HINT, records, topics};
 
 /// The approximate size of one request in bytes.
 const REQUEST: usize = 256 << 20;
@@ -204,6 +204,11 @@ impl Restore<'_> {
             // The virtual host or the queue does not exist.
             Err(BackupError::Client(ClientError::Refused { status: 404, .. })) => Originals::default(),
             Err(BackupError::Broken(why)) => return Err(BackupError::NotCompared(why)),
+            // The status tells scripts whether the failure is temporary.
+            Err(BackupError::Client(ClientError::Refused { status: status @ 500.., reason })) => {
+                let reason = BackupError::NotCompared(reason).to_string();
+                return Err(ClientError::Refused { status, reason }.into());
+            }
             other => other?,
         };
         Ok(())
@@ -289,7 +294,8 @@ impl Restore<'_> {
             ..QueueOutcome::default()
         };
         if let Some(why) = self.originals.unknown.get(&queue.id).filter(|_| outcome.messages > 0) {
-            outcome.error = Some(format!("left unchanged, because the messages that it still has are unknown: {why}"));
+            let problem = format!("left unchanged, because the messages that it still has are unknown: {why}");
+            outcome.error = Some(format!("{problem}; {NOT_COMPARED_HINT}"));
             return outcome;
         }
         let present = self.originals.present.get(&queue.id);
