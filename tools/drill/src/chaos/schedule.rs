@@ -117,6 +117,8 @@ pub(super) enum Action {
     RollBackAll,
     Recover,
     JumpAllClocks,
+    RestoreDuringOutage,
+    UseOtherBucket,
 
     Declare,
     Import,
@@ -166,7 +168,7 @@ impl Action {
         Self::Wipe,
         Self::RestoreMajority,
     ];
-    const DISASTERS: [Self; 7] = [
+    const DISASTERS: [Self; 9] = [
         Self::LoseOnlyReplica,
         Self::ElectStaleReplica,
         Self::StallQueue,
@@ -174,6 +176,8 @@ impl Action {
         Self::RollBackAll,
         Self::Recover,
         Self::JumpAllClocks,
+        Self::RestoreDuringOutage,
+        Self::UseOtherBucket,
     ];
     /// The other faults of a schedule with disasters.
     const BETWEEN_DISASTERS: [Self; 4] = [Self::Kill, Self::KillAll, Self::StopAll, Self::BucketOutage];
@@ -217,9 +221,12 @@ impl Action {
 
     fn fits_disasters(self, topology: Topology) -> bool {
         match self {
-            Self::LoseOnlyReplica | Self::ElectStaleReplica | Self::StallQueue | Self::RollBackNode | Self::Kill => {
-                topology != Topology::SingleNode
-            }
+            Self::LoseOnlyReplica
+            | Self::ElectStaleReplica
+            | Self::StallQueue
+            | Self::RollBackNode
+            | Self::UseOtherBucket
+            | Self::Kill => topology != Topology::SingleNode,
             other => Self::DISASTERS.contains(&other) || Self::BETWEEN_DISASTERS.contains(&other),
         }
     }

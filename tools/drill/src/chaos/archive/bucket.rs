@@ -58,6 +58,8 @@ pub(super) struct Bucket {
     faults: Vec<OpenFault>,
     /// Whether writes and deletions are refused.
     pub(super) is_read_only: bool,
+    /// Whether uploads need a checksum, as under Object Lock.
+    pub(super) requires_checksums: bool,
     /// The keys of all objects that were ever lost or damaged.
     pub(super) victims: Vec<String>,
     /// The key of an object with entries that was written with two contents.
@@ -172,6 +174,15 @@ impl Bucket {
             .map(|(key, object)| (key.as_str(), object))
             .take_while(move |(key, _)| key.starts_with(prefix))
             .filter(|(key, _)| !matches!(self.fault_of(key), Some((BucketFault::Lose, _))))
+    }
+
+    /// Copies all objects into a directory that does not exist yet.
+    pub(super) fn copy_to(&mut self, directory: &str) -> io::Result<()> {
+        for key in Vec::from_iter(self.objects.keys().cloned()) {
+            let bytes = fs::read(self.directory.join(&key))?;
+            self.put(&format!("{directory}/{key}"), &bytes)?;
+        }
+        Ok(())
     }
 
     pub(super) fn delete(&mut self, key: &str) -> io::Result<()> {

@@ -32,6 +32,8 @@ pub(super) const INTERVAL: (&str, &str) = ("archive.interval", "1s");
 /// A restore ignores the acknowledgements of this many milliseconds before its time.
 pub(super) const SETTLE_MARGIN: u64 = 5000;
 const CREDENTIALS: &str = "credentials";
+/// The directory of the bucket that holds a copy of all other objects.
+const COPY: &str = "copy";
 /// The delays of requests in milliseconds.
 const DELAYS: [u64; 3] = [200, 1500, 6000];
 /// How long a fault waits for a request before the drill ends the other faults, which may prevent all requests.
@@ -124,6 +126,23 @@ impl Archive {
         .map(|(key, value)| (key.to_owned(), value))
     }
 
+    /// Refuses uploads without a checksum from now on, as a bucket with Object Lock does.
+    pub(super) fn require_checksums(&self) {
+        self.bucket.lock().requires_checksums = true;
+    }
+
+    /// Copies all objects, and returns the URL of the copy.
+    pub(super) fn copy(&self) -> Result<String, FaultError> {
+        self.bucket.lock().copy_to(COPY).map_err(cannot_serve)?;
+        Ok(format!("s3://{}/{COPY}", s3::NAME))
+    }
+
+    pub(super) fn remove_copy(&self) -> Result<(), FaultError> {
+        let mut bucket = self.bucket.lock();
+        let keys: Vec<String> = bucket.list(&format!("{COPY}/"), "").map(|(key, _)| key.to_owned()).collect();
+        keys.iter().try_for_each(|key| bucket.delete(key)).map_err(cannot_serve)
+    }
+
     /// Keeps the objects after a failed run.
     pub(super) fn keep(&mut self, say: fn(&str)) {
         self.directory.disable_cleanup(true);
@@ -162,7 +181,7 @@ impl Archive {
 
 impl Site {
     /// Describes how much of a queue exists only in the bucket, unless that is nothing.
-    fn offloaded(&self, name: &str) -> Result<String, String> {
+    pub(super) fn offloaded(&self, name: &str) -> Result<String, String> {
         let queue: Value = self.client(0).get(&format!("/api/queues/%2F/{name}"), &[]).map_err(|it| it.to_string())?;
         let bytes = queue["archive"]["offloaded_bytes"].as_u64().filter(|bytes| *bytes > 0);
         bytes.map(|bytes| format!("{bytes} bytes of {name}")).ok_or_else(|| format!("{name} has {}", queue["archive"]))

@@ -26,6 +26,7 @@ use super::rfc3339;
 pub(super) const NAME: &str = "drill";
 /// The ID of the only access key.
 pub(super) const ACCESS_KEY: &str = "chaos-drill";
+const CHECKSUM: &str = "x-amz-checksum-sha256";
 const MAX_BODY: usize = 256 << 20;
 /// The most keys per page of a listing. It is lower than in S3, so that short runs need several pages.
 const PAGE: usize = 100;
@@ -81,6 +82,9 @@ fn respond(head: &Parts, body: &[u8], bucket: &mut Bucket) -> Reply {
             reply(StatusCode::OK, format!("<DeleteResult>{deleted}</DeleteResult>"))
         }
         _ if !is_plain(key) => error(StatusCode::BAD_REQUEST, "InvalidArgument"),
+        (&Method::PUT, _) if bucket.requires_checksums && !head.headers.contains_key(CHECKSUM) => {
+            error(StatusCode::BAD_REQUEST, "InvalidRequest")
+        }
         (&Method::PUT, _) => bucket.put(key, body)?.map_or_else(|| reply(StatusCode::OK, String::new()), fail),
         (&Method::GET | &Method::HEAD, _) => get(bucket, key, header(RANGE)),
         (&Method::DELETE, _) => bucket.delete(key).and_then(|()| reply(StatusCode::NO_CONTENT, String::new())),

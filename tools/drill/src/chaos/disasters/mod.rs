@@ -1,8 +1,9 @@
 //! Runs whose faults lose confirmed messages, so that only the archive has them.
 //!
 //! The drill changes the `queues` one request at a time, so their `history` determines their contents at past times.
-//! Each of the `steps` is followed by `restores` to such times.
+//! Each of the `steps` is followed by `restores` to such times. Those in `buckets` must leave the queues intact.
 
+mod buckets;
 mod history;
 mod queues;
 mod restores;
@@ -44,6 +45,7 @@ struct Disasters<'a, 'run> {
 
 /// Executes the whole schedule and all checks.
 pub(super) fn execute(run: &mut Run<'_>) -> Result<(), DrillError> {
+    run.archive.iter().for_each(Archive::require_checksums);
     let settings: Vec<_> = run.archive.iter().flat_map(Archive::settings).collect();
     let mut disasters = Disasters {
         chaos: run.chaos,
@@ -68,8 +70,8 @@ impl Site {
         rows.into_iter().find(|row| row.name == queue.name()).ok_or_else(|| format!("no {}", queue.name()))
     }
 
-    fn archive_view(&self) -> Result<ArchiveView, String> {
-        self.client(0).get("/api/archive", &[]).map_err(|error| error.to_string())
+    fn archive_view(&self, index: usize) -> Result<ArchiveView, String> {
+        self.client(index).get("/api/archive", &[]).map_err(|error| error.to_string())
     }
 }
 
@@ -93,8 +95,7 @@ impl Disasters<'_, '_> {
         std::fs::write(&path, policies).map_err(FaultError::file(&path))?;
         self.chaos.await_value("the policies", || site.run(&["policy", "apply", &path.to_string_lossy()]))?;
         for queue in Queue::ALL {
-            let kind = if queue == Queue::Stream { "stream" } else { "classic" };
-            let definition = json!({"durable": true, "arguments": {"x-queue-type": kind}});
+            let definition = json!({"durable": true, "arguments": queue.arguments()});
             self.chaos.await_value("the queues", || {
                 site.client(0).put::<IgnoredAny>(&queue.path(), &definition).map_err(|error| error.to_string())
             })?;
@@ -195,7 +196,7 @@ impl Disasters<'_, '_> {
             let mut messages = self.chaos.perform(queue.read(&site.uri(0), end))?;
             messages.push(end);
             let length = messages.len();
-            history.resume(site.archive_view()?.cluster, messages, now());
+            history.resume(site.archive_view(0)?.cluster, messages, now());
             Ok(length)
         })
     }

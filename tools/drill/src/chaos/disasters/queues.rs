@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde_json::json;
 use warren_amqp::{FieldTable, Method, PropertiesBuilder, ShortStr, Value, basic, confirm, queue};
 use warren_amqp_client::{CHANNEL, Client, ClientError, Connection as _, Event, Uri};
 
@@ -50,6 +51,15 @@ impl Queue {
         format!("/api/queues/%2F/{}", self.name())
     }
 
+    pub(super) fn arguments(self) -> serde_json::Value {
+        match self {
+            Self::Stream => json!({"x-queue-type": "stream"}),
+            // The limit is never reached, but each new leader needs the message indexes.
+            Self::Mirrored => json!({"x-queue-type": "classic", "x-max-length-bytes": 1 << 30}),
+            Self::Pair | Self::Solo => json!({"x-queue-type": "classic"}),
+        }
+    }
+
     pub(super) fn replicas(self, nodes: &[String]) -> &[String] {
         let count = match self {
             Self::Mirrored => nodes.len(),
@@ -82,6 +92,16 @@ impl Queue {
             }
         }
         client.close().await
+    }
+
+    /// The number of ready messages.
+    pub(super) async fn count(self, uri: &Uri) -> Result<usize, ClientError> {
+        let mut client = Client::connect(uri, &OPTIONS).await?;
+        let declare = queue::Declare { queue: self.key(), passive: true, ..Default::default() };
+        let Method::QueueDeclareOk(declared) = client.call(CHANNEL, &declare).await? else {
+            return Err(client.socket().failed("the declaration has an unexpected reply"));
+        };
+        client.close().await.map(|()| declared.message_count as usize)
     }
 
     /// The removal is certain to be committed once a later publish is confirmed.

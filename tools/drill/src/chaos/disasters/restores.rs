@@ -28,7 +28,7 @@ impl Disasters<'_, '_> {
     pub(super) fn await_point(&mut self) -> Result<(), DrillError> {
         let goal = now() + TOLERANCE;
         self.point = self.chaos.await_value("the restorable point", || {
-            let view = self.run.sites[0].archive_view()?;
+            let view = self.run.sites[0].archive_view(0)?;
             let point = view.restorable_at.as_ref().and_then(|text| DateTime::parse_from_rfc3339(text).ok());
             let point = point.map(|point| point.timestamp_millis().cast_unsigned());
             let current = point.filter(|point| (goal..now() + TOLERANCE).contains(point));
@@ -76,7 +76,8 @@ impl Disasters<'_, '_> {
             Err(error) if error.status() != Some(404) => return Err(DrillError::Cluster(error.into())),
             _ => {}
         }
-        let time = rfc3339(expected.time);
+        // Operators copy times from Warren's output.
+        let time = rfc3339(expected.time).replace('T', " ").replace('Z', " UTC");
         let command = ["restore", "--at", &time, "--from-cluster", &expected.cluster, "--queue", queue.name()];
         if let Err(output) = self.target.run(&command) {
             return Ok(Err(output));
@@ -97,7 +98,7 @@ impl Disasters<'_, '_> {
     }
 }
 
-fn difference(expected: &[u64], restored: &[u64]) -> String {
+pub(super) fn difference(expected: &[u64], restored: &[u64]) -> String {
     let missing: Vec<_> = expected.iter().filter(|number| !restored.contains(number)).collect();
     let extra: Vec<_> = restored.iter().filter(|number| !expected.contains(number)).collect();
     if missing.is_empty() && extra.is_empty() {

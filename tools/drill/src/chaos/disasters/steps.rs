@@ -17,7 +17,7 @@ use crate::{Damage, DrillError, Evidence, Fault, FaultError};
 /// The offsets of all clocks in seconds.
 const CLOCK_ERRORS: [i64; 6] = [30 * 86_400, 3600, 40, 10, -20, -3600];
 /// The time for the nodes to follow their clocks, or to upload a change.
-const REACTION_TIME: Duration = Duration::from_secs(3);
+pub(super) const REACTION_TIME: Duration = Duration::from_secs(3);
 /// The queues that survive the loss of any one node.
 const REDUNDANT: [Queue; 3] = [Queue::Mirrored, Queue::Pair, Queue::Stream];
 
@@ -43,6 +43,8 @@ impl Disasters<'_, '_> {
             Action::RollBackAll => self.roll_back(&all),
             Action::Recover => self.recover(step.node),
             Action::JumpAllClocks => self.jump_clocks(CLOCK_ERRORS[step.choice as usize % CLOCK_ERRORS.len()]),
+            Action::RestoreDuringOutage => self.restore_during_outage(step),
+            Action::UseOtherBucket => self.use_other_bucket(),
             Action::BucketOutage => {
                 self.run.fault_bucket(step)?;
                 // A consumer could wait for the bucket.
@@ -77,7 +79,7 @@ impl Disasters<'_, '_> {
     }
 
     /// Forces an election for those queues that a disaster has left without a leader.
-    fn await_leaders(&mut self, queues: &[Queue]) -> Result<(), DrillError> {
+    pub(super) fn await_leaders(&mut self, queues: &[Queue]) -> Result<(), DrillError> {
         let site = &mut self.run.sites[0];
         for &queue in queues {
             let may_lose = self.histories[queue as usize].messages().is_none();
