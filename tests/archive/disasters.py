@@ -2,6 +2,7 @@
 
 import datetime
 import os
+import pathlib
 import shutil
 import signal
 import tempfile
@@ -9,9 +10,20 @@ import time
 import unittest
 
 import pika
-from tests.archive.backlogs import ALL, STREAM, await_restorable, body, consume, empty_caches, offload, publish
+from tests.archive.backlogs import (
+    ALL,
+    STREAM,
+    await_restorable,
+    body,
+    consume,
+    directory_of,
+    empty_caches,
+    errors,
+    offload,
+    publish,
+)
 from tests.archive.s3 import S3
-from tests.archive.test_restore import archive, drain, now, restore
+from tests.archive.test_restore import MARGIN, archive, drain, now, restore
 from tests.replication.stale_evidence import await_service, run_with_clock_error, set_clock_error
 from tests.support.cluster import TIMEOUT, WARREN, Cluster, Node, eventually, freeze
 
@@ -39,6 +51,17 @@ def contents(node: Node, queue: str, at: str, status: int = 0) -> list[int]:
     """The messages that a restore finds."""
     restore(node, at, "--queue", queue, "--into", "inspected", "--again", status=status)
     return drain(node, "inspected")
+
+
+def jump_clock(node: Node, error: int) -> None:
+    """Sets the error of a node's clock in seconds, and waits until the cluster's time follows it."""
+    set_clock_error(node, error)
+
+    def has_followed() -> bool:
+        view = node.get("/api/archive")
+        return abs(seconds(view["restorable_at"]) + view["restorable_age_seconds"] - time.time() - error) < 3
+
+    eventually("followed", has_followed)
 
 
 class WithDirectory(unittest.TestCase):
@@ -112,22 +135,84 @@ class Branches(WithDirectory):
         after = restorable_now(node)
         self.assertEqual([contents(node, "first", at) for at in (undone, idle, after)], [[0, 1], [0], [0, 2]])
 
+    def test_the_times_between_two_rollbacks_are_restorable(self) -> None:
+        cluster = self.start()
+        [node] = cluster.nodes
+        archive(node)
+        expected = {}
+        for kept, undone in ((0, 10), (1, 11)):
+            publish(node, "first", [kept])
+            expected[restorable_now(node)] = [*range(kept + 1)]
+            node.kill()
+            snapshot = shutil.copytree(node.directory / "data", cluster.data / "snapshot")
+            cluster.up()
+            publish(node, "first", [undone])
+            expected[restorable_now(node)] = [*range(kept + 1), undone]
+            node.kill()
+            shutil.rmtree(node.directory / "data")
+            shutil.move(snapshot, node.directory / "data")
+            cluster.up()
+            await_restorable(node)
+        self.assertEqual({at: contents(node, "first", at) for at in expected}, expected)
+
 
 class Stalls(WithDirectory):
     def test_a_queue_without_a_leader_keeps_its_point_and_stops_no_other(self) -> None:
         cluster = self.start_with_lone_replicas("archive.restore-window=1s")
         node = cluster.nodes[0]
+        directory = directory_of(node, "healthy")
+        objects = [path for path in pathlib.Path(self.bucket).glob("**/entries/*") if directory in str(path)]
+        self.assertTrue(objects)
         cluster.nodes[2].kill()
         self.assertEqual(drain(node, "healthy"), [0, 1, 2])
         publish(node, "healthy", [3])
-        # By then, the consumed messages would have expired.
-        goal = time.time() + 15
-        eventually("advanced", lambda: seconds(node.get("/api/archive").get("latest_at")) > goal, TIMEOUT + 15, 0.5)
+        eventually("deleted", lambda: not all(path.exists() for path in objects), TIMEOUT + 30, 0.5)
+        goal = time.time() + MARGIN
+        eventually("advanced", lambda: seconds(node.get("/api/archive").get("latest_at")) > goal, interval=0.5)
         view = node.get("/api/archive")
         self.assertIn("lone", [queue["name"] for queue in view["stalled"]])
         self.assertEqual(contents(node, "healthy", "latest"), [3])
         self.assertEqual(contents(node, "lone", "latest", status=1), [0, 1, 2])
-        self.assertIn("contains 6 messages", restore(node, view["restorable_at"], "--check"))
+        self.assertEqual(contents(node, "lone", view["restorable_at"]), [0, 1, 2])
+        self.assertIn("its restore window begins at", restore(node, view["restorable_at"], "--check", status=1))
+
+    def test_the_point_advances_while_each_round_finds_a_slow_majority(self) -> None:
+        cluster = self.start(nodes=3)
+        archive(cluster.nodes[0])
+        [leader] = [it["name"] for it in cluster.nodes[0].get("/api/nodes")["nodes"] if it["raft"] == "leader"]
+        controller = cluster.named(leader)
+        pids = [node.pid for node in cluster.others(controller)]
+        goal = time.time() + 3
+
+        def pause_followers_and_look() -> bool:
+            # A round begins in the middle of each second.
+            time.sleep((0.42 - time.time()) % 1)
+            try:
+                for pid in pids:
+                    os.kill(pid, signal.SIGSTOP)
+                time.sleep(0.7)
+            finally:
+                for pid in pids:
+                    os.kill(pid, signal.SIGCONT)
+            return seconds(controller.get("/api/archive")["restorable_at"]) > goal
+
+        eventually("advanced", pause_followers_and_look, interval=0)
+
+    def test_a_node_with_another_bucket_leaves_earlier_times_restorable(self) -> None:
+        cluster = self.start_with_lone_replicas()
+        node, _, changed = cluster.nodes
+        before = restorable_now(node)
+        config = changed.directory / "config.toml"
+        original = config.read_text()
+        changed.kill()
+        config.write_text(original.replace(self.bucket, self.enterContext(tempfile.TemporaryDirectory())))
+        cluster.up()
+        eventually("reported", lambda: any("not confirmed" in error for error in errors(node)), interval=0.5)
+        changed.kill()
+        config.write_text(original)
+        cluster.up()
+        await_restorable(node)
+        self.assertIn("contains 6 messages", restore(node, before, "--check"))
 
     def test_a_queue_that_cannot_be_compared_is_left_unchanged(self) -> None:
         s3 = self.enterContext(S3())
@@ -139,8 +224,31 @@ class Stalls(WithDirectory):
         with s3.outage():
             done = node.attempt("restore", cluster.data / "backup", "--allow-incomplete")
         self.assertEqual(done.returncode, 1, done)
+        self.assertIn("add --again", done.stdout)
         publish(node, "orders", [999])
         self.assertEqual(consume(node, "orders", len(ALL) + 1), [*ALL, 999])
+
+
+class Redeclarations(WithDirectory):
+    def test_a_queue_replaces_its_predecessor_before_its_first_message(self) -> None:
+        [node] = self.start(interval=3).nodes
+        archive(node)
+        queues = ("empty", "filled", "stream")
+        for queue in queues:
+            node.declare(queue)
+            publish(node, queue, [0])
+        before = restorable_now(node)
+        with node.channel() as channel:
+            for queue in queues:
+                channel.queue_delete(queue)
+                channel.queue_declare(queue, durable=True, arguments=STREAM if queue == "stream" else None)
+        after = now()
+        publish(node, "filled", [1])
+        await_restorable(node)
+        self.assertIn("contains 3 messages", restore(node, before, "--check"))
+        self.assertIn("contains 0 messages", restore(node, after, "--check"))
+        restore(node, after, "--queue", "stream", "--into", "copy")
+        self.assertEqual(node.running_queue("copy")["arguments"], STREAM)
 
 
 class LatePolicies(unittest.TestCase):
@@ -245,12 +353,9 @@ class Clocks(WithDirectory):
         node = self.start_with_clock(interval)
         # The first rounds of a process are more frequent.
         await_restorable(node, interval)
-        for error, number in ((interval, 0), (0, None)):
-            set_clock_error(node, error)
-            # The node notices a jump within about two seconds, and no request shows its time.
-            time.sleep(3)
-            if number is not None:
-                publish(node, "first", [number])
+        jump_clock(node, interval)
+        publish(node, "first", [0])
+        jump_clock(node, 0)
         at = now()
         eventually("passed", lambda: seconds(node.get("/api/archive")["restorable_at"]) > seconds(at) + interval, 6 * interval, 0.5)
         done = node.attempt("restore", "--at", at, "--check")

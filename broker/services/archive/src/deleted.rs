@@ -33,7 +33,7 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
             continue;
         }
         let topology = Some(host.topology());
-        let is_expiry_due = expiry.is_some_and(|time| time <= context.cutoff());
+        let is_expiry_due = expiry.is_some_and(|time| time <= context.deletion_cutoff());
         let is_due = if is_expiry_due { context.may_delete() } else { searched != topology };
         if !is_due {
             continue;
@@ -89,7 +89,7 @@ async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Resu
     tombstones.sort_unstable();
     for (due, queue, times) in tombstones {
         *expiry = due.or(Some(0));
-        if due > Some(context.cutoff()) {
+        if due > Some(context.deletion_cutoff()) {
             return Ok(());
         } else if due.is_some() {
             delete_objects(context, queue).await?;

@@ -45,7 +45,7 @@ pub(crate) struct Context<H> {
     pub(crate) cluster: u64,
     pub(crate) settings: Settings,
     /// Whether the other nodes are known to use this bucket.
-    pub(crate) is_shared: AtomicBool,
+    is_shared: AtomicBool,
     /// Limits the checkpoints in memory that have no reservation, because their size is not known in advance.
     pub(crate) unreserved_checkpoints: Semaphore,
     pub(crate) newest_objects: NewestObjects,
@@ -83,6 +83,12 @@ impl<H: Host> Context<H> {
         Ok(UploadMemory { _permit: permit, _charge: self.bucket.memory().charge(bytes as usize) })
     }
 
+    /// Records whether the other nodes are known to use this bucket.
+    pub(crate) fn set_shared(&self, is_shared: bool) {
+        self.is_shared.store(is_shared, Ordering::Relaxed);
+        self.archiver.state.lock().is_bucket_confirmed |= is_shared;
+    }
+
     pub(crate) fn may_write(&self) -> bool {
         self.is_shared.load(Ordering::Relaxed) && self.host.has_lease()
     }
@@ -91,10 +97,21 @@ impl<H: Host> Context<H> {
         self.may_write() && self.archiver.state.lock().deletion_allowed_until > Some(Instant::now())
     }
 
-    /// No restore needs a state from before this time, in milliseconds since 1970. It follows the restore window, which
-    /// passes neither a stalled queue's point nor a jump of the clock.
-    pub(crate) fn cutoff(&self) -> u64 {
-        let since = self.archiver.state.lock().horizon.since;
+    /// No restore needs a state of this queue from before this time, in milliseconds since 1970. It follows the restore
+    /// window, which passes neither the queue's point nor a jump of the clock.
+    pub(crate) fn cutoff(&self, queue: QueueId) -> u64 {
+        let since = self.archiver.state.lock().horizon.partial.since_for(queue);
+        self.cutoff_from(since)
+    }
+
+    /// No restore needs a queue that was deleted before this time, in milliseconds since 1970.
+    pub(crate) fn deletion_cutoff(&self) -> u64 {
+        let since = self.archiver.state.lock().horizon.partial.since();
+        self.cutoff_from(since)
+    }
+
+    fn cutoff_from(&self, partial_since: u64) -> u64 {
+        let since = self.archiver.state.lock().horizon.since.max(partial_since);
         self.host.now().saturating_sub(self.settings.retention()).min(since.saturating_sub(CLOCK_TOLERANCE))
     }
 

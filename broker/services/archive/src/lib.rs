@@ -38,7 +38,7 @@ use warren_replication::types::QueueId;
 use host::{Host, LocalNode};
 use job::Context;
 pub use settings::Settings;
-pub use status::{Changes, Completeness, Horizon, NodeStatus};
+pub use status::{Changes, Completeness, Horizon, NodeStatus, PartialWindow};
 
 /// The time between two checks of conditions that need no requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,6 +59,7 @@ struct State {
     /// The changed queues that `status` does not reflect yet.
     observed: BTreeMap<QueueId, Option<Completeness>>,
     horizon: Horizon,
+    is_bucket_confirmed: bool,
     deletion_allowed_until: Option<Instant>,
 }
 
@@ -104,6 +105,12 @@ impl Archiver {
             counters: self.bucket().map(Bucket::counters).unwrap_or_default(),
             ..state.status
         }
+    }
+
+    /// Whether the other nodes have confirmed, at any time since this process started, that they use its bucket.
+    #[must_use]
+    pub fn is_bucket_confirmed(&self) -> bool {
+        self.state.lock().is_bucket_confirmed
     }
 
     /// The queues whose archive or leader may have changed since the last call. A queue is included as soon as

@@ -13,7 +13,6 @@
 //! majority excludes that two groups of nodes, which never run at the same time, use different buckets.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,15 +95,15 @@ fn name(process: Process) -> String {
     format!("{}-{}-{}", process.node, process.incarnation, process.boot)
 }
 
-/// Maintains [`Context::is_shared`]. It makes no requests while the handshakes are complete.
+/// Reports the result to [`Context::set_shared`]. It makes no requests while the handshakes are complete.
 pub(crate) async fn watch<H: Host>(context: &Context<H>) {
-    let Context { host, bucket, archiver, is_shared, .. } = context;
+    let Context { host, bucket, archiver, .. } = context;
     let mut handshakes = Handshakes::new(context.cluster, host.process());
     let mut attempts = 0;
     loop {
         let nodes = host.nodes();
         handshakes.is_supported = host.supports_handshakes();
-        is_shared.store(handshakes.blocking_nodes(&nodes).is_empty(), Ordering::Relaxed);
+        context.set_shared(handshakes.blocking_nodes(&nodes).is_empty());
         if handshakes.is_complete(&nodes) {
             attempts = 0;
             archiver.report(Activity::Setup, None);
@@ -117,7 +116,7 @@ pub(crate) async fn watch<H: Host>(context: &Context<H>) {
         }
         let result = handshakes.exchange(bucket, &nodes).await;
         let blocking = handshakes.blocking_nodes(&nodes).join(", ");
-        is_shared.store(blocking.is_empty(), Ordering::Relaxed);
+        context.set_shared(blocking.is_empty());
         attempts += 1;
         let error = match result {
             Ok(()) if blocking.is_empty() || attempts < REPORT_AFTER_ATTEMPTS => None,

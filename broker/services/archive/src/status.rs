@@ -1,6 +1,7 @@
 //! The state of a node's archiver, for operators and for the restorable point.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::Counters;
@@ -44,10 +45,66 @@ pub struct Completeness {
 }
 
 /// The controller's limits for deletion, which a wrong clock does not move. Times are in milliseconds since 1970.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Horizon {
-    /// The earliest restorable time.
+    /// The start of the restore window. It never passes any queue's restorable point.
     pub since: u64,
+    /// A later start for the queues that are not stalled.
+    pub partial: PartialWindow,
     /// A lower bound for the present.
     pub steady_time: u64,
+}
+
+/// The start of the restore window for the queues whose restorable points have reached it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartialWindow {
+    /// The start, in milliseconds since 1970.
+    since: u64,
+    /// Ascending ranges that include all queues whose points are earlier.
+    stalled: Vec<RangeInclusive<QueueId>>,
+}
+
+impl PartialWindow {
+    /// The window is gossiped, so its size is limited. More stalled queues share ranges with their neighbours.
+    const MAX_RANGES: usize = 256;
+
+    /// A window from `since` on, in milliseconds since 1970, for all queues but the `stalled` ones.
+    #[must_use]
+    pub fn new(since: u64, mut stalled: Vec<QueueId>) -> Self {
+        stalled.sort_unstable();
+        let groups = stalled.chunks(stalled.len().div_ceil(Self::MAX_RANGES).max(1));
+        Self { since, stalled: groups.filter_map(|group| Some(*group.first()?..=*group.last()?)).collect() }
+    }
+
+    /// Its start, in milliseconds since 1970.
+    #[must_use]
+    pub fn since(&self) -> u64 {
+        self.since
+    }
+
+    /// Its start, or 0 if it does not apply to this queue.
+    #[must_use]
+    pub fn since_for(&self, queue: QueueId) -> u64 {
+        if self.stalled.iter().any(|range| range.contains(&queue)) { 0 } else { self.since }
+    }
+
+    /// Moves its start back to this time, if it is later.
+    pub fn limit(&mut self, time: u64) {
+        self.since = self.since.min(time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_window_of_limited_size_spares_every_stalled_queue() {
+        let stalled: Vec<_> = (1..=1_000).rev().map(|nth| QueueId(3 * nth)).collect();
+        let window = PartialWindow::new(7, stalled.clone());
+        assert!(window.stalled.len() <= PartialWindow::MAX_RANGES);
+        assert!(stalled.iter().all(|queue| window.since_for(*queue) == 0));
+        assert_eq!([1, 3_001].map(|id| window.since_for(QueueId(id))), [7; 2]);
+        assert_eq!(PartialWindow::new(7, vec![QueueId(3), QueueId(5)]).since_for(QueueId(4)), 7);
+    }
 }

@@ -53,7 +53,7 @@ impl<H: Host> Job<H> {
         let progress = self.check_inherited(progress).await?;
         let (context, queue) = (&self.context, self.queue);
         let (bucket, settings, now) = (&context.bucket, context.settings, context.host.now());
-        let cutoff = context.cutoff();
+        let cutoff = context.cutoff(queue);
         let mut archive = progress.archive.unwrap_or_default();
         let writers = bucket.writers(context.cluster, queue).await?;
         let mut checkpoints = Vec::new();

@@ -13,7 +13,7 @@ use warren_replication::types::{Epoch, Index, Position, QueueId};
 
 use crate::host::Host;
 use crate::settings::millis;
-use crate::{Archiver, Horizon, Settings, shared_bucket, sweep};
+use crate::{Archiver, Horizon, PartialWindow, Settings, shared_bucket, sweep};
 use node::{FakeNode, Log};
 
 const CLUSTER: u64 = 5;
@@ -26,7 +26,10 @@ const SETTINGS: Settings = Settings {
 };
 /// The seconds after which all pending uploads and deletions are done.
 const SETTLED: u64 = 120;
-const NO_HORIZON: Horizon = Horizon { since: u64::MAX, steady_time: 0 };
+
+fn no_horizon() -> Horizon {
+    Horizon { since: u64::MAX, ..Horizon::default() }
+}
 
 struct World {
     node: FakeNode,
@@ -48,7 +51,7 @@ impl World {
 
     fn with_bucket(node: FakeNode, bucket: Bucket) -> Self {
         let archiver = Archiver::new(Some(bucket.clone()), SETTINGS);
-        archiver.allow_deletion(Duration::from_secs(86_400), NO_HORIZON);
+        archiver.allow_deletion(Duration::from_secs(86_400), no_horizon());
         let _task = AbortOnDropHandle::new(tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER)));
         Self { node, bucket, archiver, _task }
     }
@@ -184,11 +187,11 @@ async fn an_archive_drains_without_its_policy_and_resumes_after_the_gap() {
 #[tokio::test(start_paused = true)]
 async fn deletion_needs_the_permission_and_a_lease() {
     let world = World::new(0);
-    world.archiver.allow_deletion(Duration::ZERO, NO_HORIZON);
+    world.archiver.allow_deletion(Duration::ZERO, no_horizon());
     world.node.change(QUEUE, Log::purge);
     pass(SETTLED).await;
     world.node.state.lock().has_lease = false;
-    world.archiver.allow_deletion(Duration::from_secs(2 * SETTLED), NO_HORIZON);
+    world.archiver.allow_deletion(Duration::from_secs(2 * SETTLED), no_horizon());
     pass(SETTLED).await;
     assert_eq!(world.bucket.counters().deletes, 0);
     world.node.state.lock().has_lease = true;
@@ -204,17 +207,34 @@ async fn deletion_does_not_pass_the_earliest_restorable_time() {
     world.node.change(deleted, Log::publish);
     pass(10).await;
     let since = world.node.now();
-    world.archiver.allow_deletion(Duration::from_secs(86_400), Horizon { since, steady_time: since });
+    world.archiver.allow_deletion(Duration::from_secs(86_400), Horizon { since, ..Horizon::default() });
     world.node.change(QUEUE, Log::purge);
     world.node.state.lock().logs.remove(&deleted);
     world.node.state.lock().changed.insert(deleted);
     pass(SETTLED).await;
     world.assert_restorable(QUEUE, &[since]).await;
     assert_ne!(world.objects(deleted).await.0, []);
-    world.archiver.allow_deletion(Duration::from_secs(86_400), NO_HORIZON);
+    world.archiver.allow_deletion(Duration::from_secs(86_400), no_horizon());
     pass(SETTLED).await;
     assert!(world.objects(QUEUE).await.0.iter().all(|key| key.first > Index(1)));
     assert_eq!(world.objects(deleted).await.0, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_queue_keeps_only_its_own_objects() {
+    let world = World::new(0);
+    let stalled = QUEUE.next();
+    world.node.change(QUEUE, Log::publish);
+    world.node.change(stalled, Log::publish);
+    pass(10).await;
+    let since = world.node.now();
+    let partial = PartialWindow::new(u64::MAX, vec![stalled]);
+    world.archiver.allow_deletion(Duration::from_secs(86_400), Horizon { since, partial, steady_time: since });
+    world.node.change(QUEUE, Log::purge);
+    world.node.change(stalled, Log::purge);
+    pass(SETTLED).await;
+    world.assert_restorable(stalled, &[since]).await;
+    assert!(world.objects(QUEUE).await.0.iter().all(|key| key.first > Index(1)));
 }
 
 #[tokio::test(start_paused = true)]

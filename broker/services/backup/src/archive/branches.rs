@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use warren_bucket::{Bucket, BucketError};
 use warren_replication::types::Epoch;
 
-use super::ArchiveError;
 use super::contents::QueueRequest;
 use super::heads::Head;
 use super::replay::{Ending, Past, replay};
+use super::{ArchiveError, rfc3339};
 
 /// The part of a queue's history that a restore to one time may need.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -64,6 +64,10 @@ pub(super) enum Cause {
 
 /// Replays the branch that was current at the requested time. Lost objects are reported in the result.
 pub(super) async fn restore(bucket: &Bucket, request: &QueueRequest) -> Result<(Past, Option<Gap>), ArchiveError> {
+    if let Some(since) = request.expired_until {
+        let damage = Some(format!("its restore window begins at {}", rfc3339(since)));
+        return Ok((Past { damage, ..Past::default() }, None));
+    }
     let Some(newest) = &request.head else {
         let is_lost = request.complete_at >= request.time;
         let damage = is_lost.then(|| BucketError::Missing("the list of its objects".to_owned()).to_string());

@@ -42,6 +42,8 @@ pub struct QueueRequest {
     pub(super) clock: ClockErrors,
     /// Set if a rollback of the cluster has undone the period from this time up to `time`.
     pub(super) rolled_back_from: Option<u64>,
+    /// Set if `time` is restorable only for stalled queues: the start of this queue's restore window.
+    pub(super) expired_until: Option<u64>,
 }
 
 /// The request for some messages of a queue, as its contents state it.

@@ -15,7 +15,7 @@ use warren_service::globals;
 
 use super::heads::{self, REWRITE_PERIOD};
 use super::manifest::{self, Manifest, ManifestRef};
-use super::marker::{self, Author, Marker};
+use super::marker::{self, Author, Marker, QueuePoint};
 use super::points::{Coverage, RestorePoints, Verdict};
 use super::timeline::Jump;
 use super::{CLOCK_MARGIN, document, rfc3339, unless_lost};
@@ -147,7 +147,7 @@ impl<'a> Controller<'a> {
         let (reading, jumps) = clock::jumps_since(self.clock_followed.unwrap_or(self.started));
         let now = reading.wall;
         let mut reports = self.node.coverages().await;
-        if !self.node.membership.try_catch_up().await || self.node.leading_term() != Some(self.term()) {
+        if !self.node.catch_up().await || self.node.leading_term() != Some(self.term()) {
             return Err(RoundError::NoMajority);
         }
         self.marker.history = self.node.membership.history();
@@ -170,6 +170,7 @@ impl<'a> Controller<'a> {
         self.bucket.put(&self.marker.key(), document::encode(&self.marker)).await?;
         self.verdict.window = self.marker.point.map(|point| (self.marker.since, point));
         self.verdict.latest = self.marker.latest();
+        self.verdict.partial_window = self.marker.partial_window.clone();
         self.verdict.steady_time = self.marker.steady_time.unwrap_or(0);
         // The previous marker stays as a spare.
         let own = listed.get(&self.marker.directory()).and_then(|keys| keys.split_last());
@@ -281,10 +282,13 @@ impl<'a> Controller<'a> {
             let is_wanted = has_begun || !placement.queues.is_empty();
             let missed = {
                 let mut declarations = node.declarations.lock();
-                declarations.observe(&catalog);
+                declarations.observe(&catalog, clock::wall());
                 has_begun.then(|| declarations.missed(first_new, |id| catalog.was_deleted(id))).flatten()
             };
-            let manifest = is_wanted.then(|| Manifest::of(&catalog, name, node.cluster.rabbitmq_version(), missed));
+            let mut manifest = is_wanted.then(|| Manifest::of(&catalog, name, node.cluster.rabbitmq_version(), missed));
+            if let Some(manifest) = &mut manifest {
+                node.declarations.lock().date(&mut manifest.queues);
+            }
             let next_queue = catalog.next_queue();
             drop(catalog);
             let encoded = manifest.map(|manifest| document::encode(&manifest));
@@ -355,20 +359,23 @@ impl<'a> Controller<'a> {
         let oldest = now.saturating_sub(millis(max_age));
         let Marker { since, point: common, .. } = self.marker;
         let mut points = Vec::new();
-        if common.unwrap_or(since) < oldest {
+        if common.unwrap_or(since) < oldest || common.unwrap_or(0) < self.marker.partial_window.since() {
             let heads = heads::read(self.bucket, &self.marker, 0, &mut Vec::new()).await?;
             for id in self.placement.queues.keys() {
                 let own = heads.get(id).into_iter().flatten().filter_map(|head| head.lacks_after).max();
-                points.push((own.map(|own| own.min(now)).filter(|own| *own >= since).max(common), *id));
+                let point = own.map(|own| own.min(now)).filter(|own| *own >= since).max(common);
+                points.push(QueuePoint { point, queue: *id });
             }
         }
         points.sort_unstable();
-        let (stalled, current) = points.split_at(points.partition_point(|(point, _)| *point < Some(oldest)));
-        let reached = current.first().or(stalled.last()).and_then(|(point, _)| *point);
+        let (stalled, current) = points.split_at(points.partition_point(|it| it.point < Some(oldest)));
+        let reached = current.first().or(stalled.last()).and_then(|it| it.point);
         self.marker.partial_point = self.marker.partial_point.max(reached);
+        let window = self.node.archiver.settings().restore_window;
+        self.marker.move_partial_window(now, window, reached.unwrap_or(0), &points);
         let catalog = self.node.cluster.catalog();
-        let named = stalled.iter().take(MAX_NAMED_QUEUES).filter_map(|(point, id)| {
-            let queue = catalog.queue(*id)?;
+        let named = stalled.iter().take(MAX_NAMED_QUEUES).filter_map(|QueuePoint { point, queue }| {
+            let queue = catalog.queue(*queue)?;
             Some(StalledQueue {
                 vhost: queue.vhost.clone(),
                 name: queue.name.clone(),

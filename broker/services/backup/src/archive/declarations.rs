@@ -1,7 +1,8 @@
 //! Detects the queues that are declared and deleted between two manifests, so that a restore can report their absence.
 //!
 //! Queue IDs are consecutive, which reveals every such queue. Each node also remembers recent declarations, in case it
-//! becomes the controller: they provide the names, and rule out temporary queues, which are never archived.
+//! becomes the controller: they provide the names, and rule out temporary queues, which are never archived. Their
+//! times tell a restore when a queue has replaced another one of the same name.
 
 use std::collections::VecDeque;
 
@@ -9,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use warren_catalog::State;
 use warren_http_client::model::ShortLivedQueues;
 use warren_replication::types::QueueId;
+
+use super::manifest::ListedQueue;
 
 const MAX_DECLARATIONS: usize = 1_024;
 
@@ -26,13 +29,22 @@ pub(super) struct Declarations {
     /// The IDs from `first` up to `next` that are not in `durable` belong to temporary queues.
     first: QueueId,
     next: Option<QueueId>,
-    /// Each ID with its virtual host and name, unless the queue was deleted before it was observed.
-    durable: VecDeque<(QueueId, Option<(String, String)>)>,
+    /// Ascending by ID.
+    durable: VecDeque<Declaration>,
+}
+
+#[derive(Debug)]
+struct Declaration {
+    id: QueueId,
+    /// The virtual host and the name, unless the queue was deleted before it was observed.
+    name: Option<(String, String)>,
+    /// In milliseconds since 1970.
+    observed_at: u64,
 }
 
 impl Declarations {
-    /// Records the queues that were declared since the previous call.
-    pub(super) fn observe(&mut self, catalog: &State) {
+    /// Records the queues that were declared since the previous call. `now` is in milliseconds since 1970.
+    pub(super) fn observe(&mut self, catalog: &State, now: u64) {
         let end = catalog.next_queue();
         let Some(start) = self.next.replace(end) else {
             self.first = end;
@@ -41,25 +53,34 @@ impl Declarations {
         for id in (start.0..end.0).map(QueueId) {
             let queue = catalog.queue(id);
             if queue.is_none_or(|queue| queue.durable && queue.exclusive.is_none() && !queue.is_coordinator_stream()) {
-                self.push(id, queue.map(|queue| (queue.vhost.clone(), queue.name.clone())));
+                let name = queue.map(|queue| (queue.vhost.clone(), queue.name.clone()));
+                self.push(Declaration { id, name, observed_at: now });
             }
         }
     }
 
-    fn push(&mut self, id: QueueId, name: Option<(String, String)>) {
+    fn push(&mut self, declaration: Declaration) {
         if self.durable.len() == MAX_DECLARATIONS
-            && let Some((oldest, _)) = self.durable.pop_front()
+            && let Some(oldest) = self.durable.pop_front()
         {
-            self.first = oldest.next();
+            self.first = oldest.id.next();
         }
-        self.durable.push_back((id, name));
+        self.durable.push_back(declaration);
+    }
+
+    /// Adds the times of the observed declarations to these queues.
+    pub(super) fn date(&self, queues: &mut [ListedQueue]) {
+        for queue in queues {
+            let found = self.durable.binary_search_by_key(&queue.id, |declaration| declaration.id);
+            queue.declared_by = found.ok().map(|nth| self.durable[nth].observed_at);
+        }
     }
 
     /// The deleted queues from the ID `first` up to the last observation, if any of them may have been durable.
     pub(super) fn missed(&self, first: QueueId, was_deleted: impl Fn(QueueId) -> bool) -> Option<Missed> {
         let has_unnamed = (first.0..self.first.0).map(QueueId).any(&was_deleted);
         let mut queues = ShortLivedQueues { has_unnamed, ..ShortLivedQueues::default() };
-        for (_, name) in self.durable.iter().filter(|(id, _)| *id >= first && was_deleted(*id)) {
+        for Declaration { name, .. } in self.durable.iter().filter(|it| it.id >= first && was_deleted(it.id)) {
             queues.has_unnamed |= name.is_none();
             queues.named.extend(name.clone());
         }
@@ -76,7 +97,8 @@ mod tests {
         let mut declarations = Declarations::default();
         // Odd IDs are temporary queues. The declaration of ID 2 is evicted, and that of ID 6 was observed too late.
         for id in (1..=MAX_DECLARATIONS as u64 + 1).map(|nth| 2 * nth) {
-            declarations.push(QueueId(id), (id != 6).then(|| ("/".to_owned(), id.to_string())));
+            let name = (id != 6).then(|| ("/".to_owned(), id.to_string()));
+            declarations.push(Declaration { id: QueueId(id), name, observed_at: 0 });
         }
         let missed = |first, deleted| {
             let missed = declarations.missed(QueueId(first), |id| id == QueueId(deleted));

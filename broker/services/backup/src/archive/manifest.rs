@@ -28,6 +28,9 @@ pub(super) struct ListedQueue {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) is_archived: bool,
+    /// The queue existed at this time, in milliseconds since 1970. Set if the controller has seen its declaration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) declared_by: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +54,7 @@ impl Manifest {
                 _ => Kind::Queue,
             },
             is_archived: catalog.archiving(id).is_some(),
+            declared_by: None,
         });
         Self {
             definitions: definitions(catalog, &cluster, rabbitmq_version),

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use warren_archive::PartialWindow;
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
@@ -32,7 +33,7 @@ pub(super) struct Marker {
     /// No earlier controller of the same cluster has a marker with a later time.
     pub(super) took_over: u64,
     pub(super) history: History,
-    /// The earliest restorable time.
+    /// The earliest restorable time of any queue.
     pub(super) since: u64,
     /// The restorable point that all queues have reached.
     pub(super) point: Option<u64>,
@@ -44,6 +45,9 @@ pub(super) struct Marker {
     pub(super) authors: BTreeMap<u64, Author>,
     /// The point that the other queues reached while some were stalled. Release 0.5.0 lacks this and the following fields.
     pub(super) partial_point: Option<u64>,
+    /// The start of the window for those queues, if a stall has ever held back `since`.
+    #[serde(default)]
+    pub(super) partial_window: PartialWindow,
     /// When the controller's process began to serve.
     pub(super) started: Option<u64>,
     /// The clock in the last round. Unlike `time`, it can go back.
@@ -66,6 +70,13 @@ pub(super) struct Author {
     /// The time up to which its pages are known to be accurate.
     #[serde(default)]
     pub(super) confirmed_at: u64,
+}
+
+/// A queue's own restorable point, in milliseconds since 1970. The oldest one sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueuePoint {
+    pub(super) point: Option<u64>,
+    pub(super) queue: QueueId,
 }
 
 impl Marker {
@@ -98,6 +109,7 @@ impl Marker {
             *time = time.saturating_sub(jump.from - jump.to);
         }
         self.since = self.since.min(self.point.unwrap_or(jump.to));
+        self.partial_window.limit(self.latest().unwrap_or(jump.to));
     }
 
     /// Infers a jump from a new controller's first reading. `round` is the usual maximum time between two rounds.
@@ -118,13 +130,26 @@ impl Marker {
         self.clock = Some(self.timeline.reading(now));
         // The newest key must sort last, even if the clock has gone back.
         self.time = now.max(self.time.saturating_add(1));
-        let start = steady_time.min(now).saturating_sub(millis(window));
-        let since = start.min(self.point.unwrap_or(0)).max(self.since);
+        let since = self.window_start(now, window).min(self.point.unwrap_or(0)).max(self.since);
         self.since = since;
         let expired = self.manifests.partition_point(|manifest| manifest.time <= since).saturating_sub(1);
         self.manifests.drain(..expired);
         self.timeline.expire(since);
         self.rolled_back.retain(|period| period.end >= since);
+    }
+
+    /// Where the restore window begins, unless a queue's point is earlier.
+    fn window_start(&self, now: u64, window: Duration) -> u64 {
+        self.steady_time.unwrap_or(0).min(now).saturating_sub(millis(window))
+    }
+
+    /// Moves the window of the queues that are not stalled, which have `reached` this time. The window excludes each
+    /// queue whose own point precedes it, so that no queue loses its last restorable state. `points` lists all archived
+    /// queues, unless the common point has reached the window.
+    pub(super) fn move_partial_window(&mut self, now: u64, window: Duration, reached: u64, points: &[QueuePoint]) {
+        let since = self.window_start(now, window).min(reached).max(self.partial_window.since());
+        let stalled = points.iter().filter(|it| it.point < Some(since)).map(|it| it.queue);
+        self.partial_window = PartialWindow::new(since, stalled.collect());
     }
 
     /// Whether the other marker is from an earlier controller of the same cluster. Histories alone do not show that: a
@@ -176,6 +201,19 @@ mod tests {
         assert_eq!(marker.point, Some(501_000));
         marker.move_window(1_502_000, 1_000 * ROUND, WINDOW);
         assert_eq!(marker.since, 501_000);
+    }
+
+    #[test]
+    fn the_partial_window_passes_no_point_of_a_queue_that_it_applies_to() {
+        let points = [(1, None), (2, Some(100_000)), (3, Some(450_000)), (4, Some(499_000))];
+        let points = points.map(|(id, point)| QueuePoint { point, queue: QueueId(id) });
+        let mut marker = Marker { steady_time: Some(500_000), ..Marker::default() };
+        let starts = |marker: &Marker| points.map(|it| marker.partial_window.since_for(it.queue));
+        marker.move_partial_window(9_000_000, WINDOW, 499_000, &points);
+        assert_eq!(starts(&marker), [0, 0, 400_000, 400_000]);
+        marker.steady_time = Some(700_000);
+        marker.move_partial_window(700_000, WINDOW, 499_000, &points);
+        assert_eq!(starts(&marker), [0, 0, 0, 499_000]);
     }
 
     #[test]

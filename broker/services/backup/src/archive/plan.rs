@@ -71,7 +71,8 @@ pub(super) async fn plan(
         for queue in manifest.queues.iter_mut().filter(|queue| archived.contains(&queue.id)) {
             queue.is_archived |= common_point < time || heads.contains_key(&queue.id);
         }
-        add_declared(bucket, &mut manifest, next, &mut heads, time, &mut damage).await?;
+        let precedes = |stamp: u64| stamp <= time && !clock.may_be_backdated(stamp);
+        add_declared(bucket, &mut manifest, next, &mut heads, precedes, &mut damage).await?;
     }
     // The restorable point vouches only for the queues that were still archived when it passed the time.
     let mut vouched: Option<BTreeSet<QueueId>> = None;
@@ -80,7 +81,7 @@ pub(super) async fn plan(
         vouched = Some(last.queues.iter().filter(|queue| queue.is_archived).map(|queue| queue.id).collect());
     }
     let rolled_back_from = marker.rolled_back.iter().find(|it| it.start < time && time < it.end).map(|it| it.start);
-    let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived }| {
+    let queues = manifest.queues.into_iter().map(|ListedQueue { id, vhost, name, kind, is_archived, .. }| {
         let is_dropped = vouched.as_ref().is_some_and(|vouched| !vouched.contains(&id));
         let heads = heads.remove(&id).unwrap_or_default();
         let request = QueueRequest {
@@ -93,6 +94,7 @@ pub(super) async fn plan(
             complete_at: if is_dropped { point } else { common_point },
             clock: clock.clone(),
             rolled_back_from,
+            expired_until: Some(marker.partial_window.since_for(id)).filter(|since| time < *since),
         };
         ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
     });
@@ -152,15 +154,20 @@ async fn select_marker(
 /// Among the newest markers of a cluster's branches, finds the one that was current at a time. A rollback starts a branch
 /// after the previous one has stopped. There is no result if branches ran concurrently, as copies do.
 fn current_at<'a>(time: u64, newest: &[&'a Marker], all: &[Marker]) -> Option<&'a Marker> {
-    let start = |branch: &Marker| {
-        let is_shared = |marker: &Marker| newest.iter().filter(|it| it.succeeds(marker)).count() > 1;
-        let own = all.iter().filter(|it| it.controller == branch.controller || branch.succeeds(it) && !is_shared(it));
-        own.map(|it| it.started.unwrap_or(it.took_over.saturating_sub(CLOCK_MARGIN))).min().unwrap_or(0)
-    };
     let mut branches = newest.to_vec();
-    branches.sort_by_cached_key(|branch| start(branch));
-    let is_sequential = branches.windows(2).all(|pair| pair[0].last_reading().time < start(pair[1]));
-    branches.iter().rfind(|branch| start(branch) <= time).or(branches.first()).copied().filter(|_| is_sequential)
+    branches.sort_by_cached_key(|branch| first_start(branch, newest, all));
+    // The history that several branches share belongs to the earliest of them.
+    let start = |nth: usize| first_start(branches[nth], &branches[..nth], all);
+    let is_sequential = (1..branches.len()).all(|nth| branches[nth - 1].last_reading().time < start(nth));
+    let current = (0..branches.len()).rfind(|nth| start(*nth) <= time).unwrap_or(0);
+    branches.get(current).copied().filter(|_| is_sequential)
+}
+
+/// When the first controller of a branch started that precedes none of the `others`, in milliseconds since 1970.
+fn first_start(branch: &Marker, others: &[&Marker], all: &[Marker]) -> u64 {
+    let is_shared = |marker: &Marker| others.iter().any(|it| it.controller != branch.controller && it.succeeds(marker));
+    let own = all.iter().filter(|it| it.controller == branch.controller || branch.succeeds(it) && !is_shared(it));
+    own.map(|it| it.started.unwrap_or(it.took_over.saturating_sub(CLOCK_MARGIN))).min().unwrap_or(0)
 }
 
 fn check_time(marker: &Marker, time: Option<u64>) -> Result<u64, String> {
@@ -172,17 +179,18 @@ fn check_time(marker: &Marker, time: Option<u64>) -> Result<u64, String> {
         time if time > clock::wall() => "in the future",
         _ => "after the restorable point",
     };
-    let [time, since, point] = [time, marker.since, point].map(rfc3339);
+    let [time, since, point] = [time, marker.since.max(marker.partial_window.since()), point].map(rfc3339);
     Err(format!("{time} is {problem}: choose a time from {since} to {point}, or `latest`"))
 }
 
-/// Adds the queues and routes that the next manifest introduces, because they may have existed at `time` already.
+/// Adds the queues and routes that the next manifest introduces, because they may have existed at the requested time
+/// already. `precedes` tells whether a timestamp was assigned up to that time.
 async fn add_declared(
     bucket: &Bucket,
     manifest: &mut Manifest,
     next: Manifest,
     heads: &mut BTreeMap<QueueId, Vec<Head>>,
-    time: u64,
+    precedes: impl Fn(u64) -> bool,
     damage: &mut Vec<String>,
 ) -> Result<(), BucketError> {
     let name = |queue: &ListedQueue| (queue.vhost.clone(), queue.name.clone());
@@ -191,16 +199,21 @@ async fn add_declared(
     let deleted: BTreeSet<_> = manifest.queues.iter().filter(|queue| !kept.contains(&queue.id)).map(name).collect();
     let mut added = next.queues;
     added.retain(|queue| !known.contains(&queue.id));
-    // Of two queues with the same name, the later one counts from its first entry on.
+    // Of two queues with the same name, the later one counts from the first sign of its existence on.
     let mut replaced = BTreeSet::new();
     for queue in &added {
         // If the point has passed the time, a queue without a head was declared later.
         let heads = heads.entry(queue.id).or_insert_with(|| vec![Head::default()]);
-        let run = heads.iter().rev().find_map(|head| head.runs.first().copied());
-        if let Some(run) = run.filter(|_| deleted.contains(&name(queue))) {
+        if !deleted.contains(&name(queue)) {
+            continue;
+        }
+        // A queue that is empty or not archived has no entries in the bucket.
+        if heads.iter().filter_map(|head| head.began).chain(queue.declared_by).any(&precedes) {
+            replaced.insert(name(queue));
+        } else if let Some(run) = heads.iter().rev().find_map(|head| head.runs.first().copied()) {
             let entries = bucket.read_entries(queue.id, run, run.first, 1).await;
             let entries = unless_lost(entries, |error| damage.push(error))?.unwrap_or_default();
-            if entries.first().is_some_and(|entry| record::time(entry).is_ok_and(|first| first <= time)) {
+            if entries.first().is_some_and(|entry| record::time(entry).is_ok_and(&precedes)) {
                 replaced.insert(name(queue));
             }
         }

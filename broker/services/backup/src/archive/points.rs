@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use warren_archive::{Archiver, Horizon};
+use warren_archive::{Archiver, Horizon, PartialWindow};
 use warren_broker::shard::Shards;
 use warren_bucket::Bucket;
 use warren_bucket::keys::cluster_directory;
@@ -28,6 +28,8 @@ use crate::save::millis;
 
 /// The longest time between two exchanges of reports.
 const MAX_STEP: Duration = Duration::from_secs(2);
+/// How long a round waits for a majority of the nodes, unless the cluster is known to be slow.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum length of a gossiped text, in characters.
 const MAX_TEXT: usize = 600;
 /// A failed proof is repeated after this time, so that its alarm ends soon after a repair.
@@ -60,10 +62,21 @@ pub(super) struct Verdict {
     pub(super) error: Option<String>,
     pub(super) conflict: Option<String>,
     pub(super) latest: Option<u64>,
+    pub(super) partial_window: PartialWindow,
     pub(super) steady_time: u64,
     pub(super) stalled_queues: u64,
     pub(super) stalled: Vec<StalledQueue>,
     pub(super) proof: Option<Proof>,
+}
+
+impl Verdict {
+    fn horizon(&self) -> Horizon {
+        Horizon {
+            since: self.window.map_or(0, |(since, _)| since),
+            partial: self.partial_window.clone(),
+            steady_time: self.steady_time,
+        }
+    }
 }
 
 /// A proof with the time of its point, from which each node derives the age.
@@ -115,12 +128,13 @@ impl RestorePoints {
     pub fn view(&self) -> ArchiveView {
         let known = self.known.lock();
         let Verdict { window, error, conflict, latest, stalled_queues, stalled, proof, .. } = known.verdict.clone();
+        let partial_since = known.verdict.partial_window.since();
         let age_seconds = |point: u64| clock::wall().saturating_sub(point) / 1_000;
         ArchiveView {
             enabled: self.archiver.bucket().is_some(),
             url: self.archiver.bucket().map(|bucket| bucket.url().to_owned()),
             cluster: cluster_directory(self.cluster.cluster_number()),
-            restorable_since: window.map(|(since, _)| rfc3339(since)),
+            restorable_since: window.map(|(since, _)| rfc3339(since.max(partial_since))),
             restorable_at: window.map(|(_, point)| rfc3339(point)),
             restorable_age_seconds: window.map(|(_, point)| age_seconds(point)),
             latest_at: latest.or(window.map(|(_, point)| point)).map(rfc3339),
@@ -157,7 +171,25 @@ impl RestorePoints {
         applied.mark_changed();
         while applied.changed().await.is_ok() {
             let catalog = self.cluster.catalog();
-            self.declarations.lock().observe(&catalog);
+            self.declarations.lock().observe(&catalog, clock::wall());
+        }
+    }
+
+    /// Waits until the catalog has all changes that were committed before the call. Returns `false` without a majority.
+    ///
+    /// A read of the catalog gives up after half a second, which nodes that lack CPU time may always exceed. A lease
+    /// proves the same, and is renewed as long as the cluster serves.
+    pub(super) async fn catch_up(&self) -> bool {
+        let renewal = self.membership.next_renewal();
+        let read = async {
+            while !self.membership.try_catch_up().await {
+                tokio::time::sleep(self.step()).await;
+            }
+        };
+        tokio::select! {
+            () = read => true,
+            () = renewal => true,
+            () = tokio::time::sleep(CATCH_UP_TIMEOUT + self.membership.allowance()) => false,
         }
     }
 
@@ -193,6 +225,10 @@ impl RestorePoints {
                 has_moved |= heads.update(queue, observed, clock::wall().max(steady_time));
             }
             coverage.current_at = earlier.min(self.archiver.status().current_at);
+            // Markers must not refer to pages in another bucket, because every restore would report them as lost.
+            if !heads.is_empty() && !self.archiver.is_bucket_confirmed() {
+                continue;
+            }
             if std::mem::replace(&mut round, now / millis(self.round_period(started))) == round {
                 continue;
             }
@@ -203,7 +239,7 @@ impl RestorePoints {
                 (coverage.applied, coverage.first_uncovered) = (applied, uncovered.map(|(id, _)| id).min());
             }
             // A deposed leader must not vouch for a time at which its successor confirmed messages.
-            if !heads.is_empty() && self.membership.try_catch_up().await {
+            if !heads.is_empty() && self.catch_up().await {
                 let catalog = self.cluster.catalog();
                 coverage.confirmed_at =
                     heads.confirm(changes.known_until, |id| Some(catalog.queue(id)?.assignment.epoch));
@@ -300,10 +336,7 @@ impl RestorePoints {
                 known.nodes = nodes;
                 (before, known.verdict.window, known.verdict.may_delete_until)
             };
-            let horizon = Horizon {
-                since: window.map_or(0, |(since, _)| since),
-                steady_time: self.known.lock().verdict.steady_time,
-            };
+            let horizon = self.known.lock().verdict.horizon();
             self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())), horizon);
             if window != before {
                 saved.save(window).await;

@@ -162,10 +162,12 @@ pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head)
         if is_backdated || entry.time > time && cut.is_none_or(|cut| index > cut.published) {
             // If the log does not show the correction of a known clock error, this entry may be from before it.
             let highest = past.replay.state().time();
-            let is_corrected = is_ahead(highest, previous_time.min(entry.time))
+            let has_fallen = is_ahead(highest, previous_time.min(entry.time))
                 && clock.postdated.len() == 1
                 && clock.may_be_postdated(highest);
-            let is_uncertain = clock.may_be_postdated(entry.time) && !is_corrected;
+            let follows_correction =
+                clock.corrected_above.is_some_and(|it| it < previous_time && previous_time <= time);
+            let is_uncertain = clock.may_be_postdated(entry.time) && !has_fallen && !follows_correction;
             past.ending = if is_uncertain && !entry.is_unclean_start() {
                 Ending::UncertainTime
             } else {

@@ -37,6 +37,8 @@ pub(super) struct Reading {
 pub(super) struct ClockErrors {
     /// Higher timestamps that were assigned before the time.
     pub(super) postdated: Vec<RangeInclusive<u64>>,
+    /// Set with `postdated`: no earlier era has a timestamp that is above this one and up to the time.
+    pub(super) corrected_above: Option<u64>,
     /// Lower timestamps that were assigned after it.
     pub(super) backdated: Vec<RangeInclusive<u64>>,
     /// Set if the clock never showed the time, but jumped over it from this one.
@@ -101,8 +103,11 @@ impl Timeline {
         let widen = |times: RangeInclusive<u64>| {
             times.start().saturating_sub(CLOCK_MARGIN)..=times.end().saturating_add(CLOCK_MARGIN)
         };
+        let postdated: Vec<_> = earlier.clone().filter(|times| *times.end() > time).map(widen).collect();
+        let reached = earlier.map(widen).filter(|times| *times.start() <= time).map(|times| *times.end()).max();
         let errors = ClockErrors {
-            postdated: earlier.filter(|times| *times.end() > time).map(widen).collect(),
+            corrected_above: reached.filter(|_| !postdated.is_empty()),
+            postdated,
             backdated: later.filter(|times| *times.end() < time).map(widen).collect(),
             skipped_from: self
                 .jumps
@@ -138,6 +143,7 @@ mod tests {
         let (reading, errors) = timeline.locate(130_000);
         assert_eq!(reading.era, 2);
         assert!(errors.may_be_postdated(910_000) && !errors.may_be_postdated(140_000));
+        assert_eq!(errors.corrected_above, Some(105_000));
         timeline.expire(930_000);
         assert_eq!(timeline.locate(930_000), (Reading { era: 2, time: 930_000 }, ClockErrors::default()));
     }

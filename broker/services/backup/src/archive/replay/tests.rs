@@ -165,6 +165,16 @@ async fn a_cut_at_an_entry_that_may_be_postdated_is_reported() {
 }
 
 #[tokio::test]
+async fn a_timestamp_that_only_the_corrected_clock_has_shown_ends_the_error() {
+    let clock =
+        || ClockErrors { postdated: vec![100_000..=120_000], corrected_above: Some(35_000), ..ClockErrors::default() };
+    // The log's highest timestamp is from an older error.
+    let log = |last| [(90_000, Publish), (10, Publish), (last, Publish), (110, Publish)];
+    assert_eq!(restore(&log(40), 1, 50, clock()).await, (vec![0, 1, 2], None));
+    assert_eq!(restore(&log(30), 1, 50, clock()).await.1, Some(Gap { from: 30_000, cause: Cause::Clock }));
+}
+
+#[tokio::test]
 async fn the_original_time_of_a_copy_is_no_clock_error() {
     assert_restores(&[(10, Copied), (48, Ack(0)), (11, Copied), (70, Ack(1)), (12, Copied)], 50, &[0, 1]).await;
 }
