@@ -1,6 +1,7 @@
 """One node survives publishers that send too much at once, stall, or interleave their messages. See `matrix.py` for the options."""
 
 import base64
+import contextlib
 import struct
 import unittest
 
@@ -11,6 +12,9 @@ from tests.memory.clients import Amqp091
 from tests.memory.limited import STEP_TIMEOUT, LimitedCluster
 from tests.memory.loads import declare, drain, names
 from tests.memory.matrix import LIMIT, SIZE, scaled
+from tests.mqtt import packets
+from tests.mqtt.client import Client
+from tests.stomp.wire import Stream
 from tests.support.cluster import in_background, response_to
 
 
@@ -25,7 +29,7 @@ def frames(exchange: str, size: int, channel: int = 1):
 class Publishers(unittest.TestCase):
     def setUp(self):
         print(f"\n{self.id()}", flush=True)
-        self.cluster = self.enterContext(LimitedCluster(nodes=1, limit=LIMIT))
+        self.cluster = self.enterContext(LimitedCluster(*clients.Mqtt.settings, "amqp.handshake-timeout=2m", nodes=1, limit=LIMIT))
         self.node = self.cluster.nodes[0]
         declare(self.cluster, ["work"])
 
@@ -79,6 +83,24 @@ class Publishers(unittest.TestCase):
                    "payload": base64.b64encode(clients.padding(SIZE)).decode()}
         url = f"{self.node.http}/api/exchanges/%2F/amq.default/publish"
         self.run_all(lambda _: self.assertEqual(response_to(url, "POST", message, STEP_TIMEOUT)[0], 200), range(scaled(100)))
+
+    def test_simultaneous_connects_with_wills(self):
+        port = self.node.listener("mqtt")
+        will = {"topic": "status", "payload": bytes(30_000)}
+
+        def read_reason(client):
+            if reason := client.read().reason:
+                client.stream.close()
+            return reason
+
+        def connect_all():
+            streams = [self.enterContext(contextlib.closing(Stream(port, timeout=STEP_TIMEOUT))) for _ in range(scaled(9000))]
+            devices = [Client(stream, packets.V5) for stream in streams]
+            for number, device in enumerate(devices):
+                device.write(packets.connect(packets.V5, f"device-{number}", login=("guest", "guest"), will=will))
+            return set(map(read_reason, devices))
+
+        self.assertEqual(self.cluster.step("connect", connect_all), {0, 0x97})
 
     def test_a_stalled_client_delays_only_large_messages_and_only_for_a_while(self):
         stalled, light = self.connect(2)

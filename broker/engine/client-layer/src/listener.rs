@@ -216,7 +216,7 @@ impl Acceptor {
         let ip = peer.address.ip();
         let handshake = Handshake::for_client(Arc::clone(&self.clients), peer, self.stop.clone());
         let span = info_span!("connection", number = handshake.id(), peer = %ip);
-        let driver = Driver::new(socket).with_login_pool(&self.clients.input.logins);
+        let driver = Driver::new(socket).with_login_pools(&self.clients.input.logins);
         Some(Arc::clone(&self.handler).serve(driver, handshake).instrument(span))
     }
 

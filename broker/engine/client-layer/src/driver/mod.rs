@@ -11,6 +11,7 @@
 
 mod backlog;
 mod heartbeat;
+pub(crate) mod login;
 mod machine;
 mod turns;
 
@@ -23,20 +24,18 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::{debug, warn};
-use warren_memory::{Pool, Reservation};
 
 use crate::connection::Connection;
-use crate::intake::{ALLOWANCE, InputPools, Intake};
+use crate::intake::{InputPools, Intake};
 use crate::net::Socket;
 use backlog::{Backlog, FREE_BYTES};
 pub use heartbeat::HeartbeatIntervals;
+use login::{LoginMemory, LoginPools};
 pub use machine::{Input, Priority, StateMachine};
 pub use turns::serve;
 
 /// The maximum number of slices in one vectored write.
 const MAX_SLICES: usize = 256;
-/// The bytes that a handshake reserves once its input exceeds the allowance. They cover its frame and its read buffer.
-const LARGE_LOGIN: usize = 512 << 10;
 
 /// The input and output buffers of a protocol's codec.
 pub trait Buffers: Send {
@@ -104,7 +103,7 @@ pub struct Driver {
     peak_output: usize,
     backlog: Option<Box<Backlog>>,
     /// The memory for the input of the handshake.
-    login: Option<Reservation>,
+    login: Option<Box<LoginMemory>>,
 }
 
 impl Driver {
@@ -113,9 +112,9 @@ impl Driver {
         Self { socket: socket.into(), write_state: WriteState::Flushed, peak_output: 0, backlog: None, login: None }
     }
 
-    /// Makes a handshake with large frames wait for room in this pool.
-    pub(crate) fn with_login_pool(self, pool: &Pool) -> Self {
-        Self { login: Some(pool.charge(0)), ..self }
+    /// Makes a handshake with large frames wait for room in these pools.
+    pub(crate) fn with_login_pools(self, pools: &LoginPools) -> Self {
+        Self { login: Some(Box::new(LoginMemory::new(pools))), ..self }
     }
 
     /// Reads just enough to decide whether the input begins with one of these protocol headers, without consuming it.
@@ -142,13 +141,10 @@ impl Driver {
     /// A write or the read fails, or the input has ended.
     pub async fn exchange(&mut self, buffers: &mut impl Buffers) -> Result<(), Lost> {
         self.flush(buffers).await?;
-        let mut max_bytes = usize::MAX;
-        if let Some(login) = self.login.as_mut().filter(|login| login.bytes() == 0) {
-            match ALLOWANCE.saturating_sub(buffers.unread().len()) {
-                0 => *login = login.pool().reserve(LARGE_LOGIN).await,
-                room => max_bytes = room,
-            }
-        }
+        let max_bytes = match &mut self.login {
+            Some(login) => login.admit(buffers.unread().len()).await,
+            None => usize::MAX,
+        };
         poll_fn(|cx| self.poll_read(cx, buffers, max_bytes)).await.map(drop)
     }
 

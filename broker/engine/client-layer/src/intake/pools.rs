@@ -5,14 +5,16 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use warren_memory::{Budget, Pool, Purpose, Reservation};
 
+use crate::driver::login::LoginPools;
+
 /// The largest credit in bytes.
 const MAX_CREDIT: usize = 16 << 20;
 
 /// The pools for input. A publish that holds one of them may wait only for those that are declared after it.
 #[derive(Debug)]
 pub struct InputPools {
-    /// Large frames before the login. They have their own pool, so that unauthenticated clients cannot delay publishers.
-    pub(crate) logins: Pool,
+    /// Large frames before the login. They have their own pools, so that unauthenticated clients cannot delay publishers.
+    pub(crate) logins: LoginPools,
     /// Input from its first byte until its confirm.
     pub publishes: Pool,
     /// The decompressed contents of batches.
@@ -37,7 +39,7 @@ impl InputPools {
     pub(crate) fn new(budget: &Budget) -> Self {
         let publishes = budget.pool(Purpose::Publishes).clone();
         Self {
-            logins: Pool::new(publishes.limit() / 4),
+            logins: LoginPools { medium: Pool::new(publishes.limit() / 2), large: Pool::new(publishes.limit() / 4) },
             unpacked: Pool::new(publishes.limit() / 2),
             fanouts: Pool::new(publishes.limit() / 2),
             // Larger transactions would raise the memory alarm, which blocks their commits.

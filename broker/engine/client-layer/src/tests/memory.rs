@@ -7,6 +7,7 @@ use warren_fields::{FieldArray, FieldTable, Value};
 
 use super::*;
 use crate::driver::Driver;
+use crate::driver::login::{FREE_BYTES, LoginPools};
 use crate::intake::ALLOWANCE;
 use crate::request::RequestChannel;
 
@@ -97,15 +98,19 @@ async fn a_closing_channel_accounts_for_its_unconfirmed_publishes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handshake_waits_for_room_beyond_the_allowance() {
-    let pool = warren_memory::Pool::new(1);
-    let full = pool.charge(1);
+    let pools = LoginPools { medium: warren_memory::Pool::new(1), large: warren_memory::Pool::new(1) };
+    let full_medium = pools.medium.charge(1);
+    let full_large = pools.large.charge(1);
     let (mut client, server) = tokio::io::duplex(2 * ALLOWANCE);
     client.write_all(&vec![0; 2 * ALLOWANCE]).await.unwrap();
-    let mut driver = Driver::new(server).with_login_pool(&pool);
+    let mut driver = Driver::new(server).with_login_pools(&pools);
     let mut wire = connection::Wire::default();
     while timeout(TIMEOUT, driver.exchange(&mut wire)).await.is_ok() {}
+    assert_eq!(wire.input.len(), FREE_BYTES);
+    drop(full_medium);
+    while timeout(TIMEOUT, driver.exchange(&mut wire)).await.is_ok() {}
     assert_eq!(wire.input.len(), ALLOWANCE);
-    drop(full);
+    drop(full_large);
     driver.exchange(&mut wire).await.unwrap();
-    assert!(wire.input.len() > ALLOWANCE && !pool.has_room());
+    assert!(wire.input.len() > ALLOWANCE && !pools.large.has_room());
 }
