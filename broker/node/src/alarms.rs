@@ -132,7 +132,7 @@ pub(super) fn alarms(resources: &Resources) -> Vec<String> {
 
 /// This process's resident memory in bytes, without mapped files. The kernel can evict those, and the program alone can
 /// exceed the watermark of a small node.
-fn resident() -> Option<u64> {
+pub(super) fn resident() -> Option<u64> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
     let mut fields = pages.split_ascii_whitespace().skip(1);
     let resident: u64 = fields.next()?.parse().ok()?;

@@ -167,6 +167,10 @@ impl CatalogAccess for Node {
     }
 
     fn propose(&self, by: &str, command: Command) -> Proposal {
+        let measured = *self.resources.borrow();
+        if let Err(refusal) = crate::growth::check(by, &command, &self.membership.state(), &measured) {
+            return Box::pin(std::future::ready(Err(ProposalError::Refused(refusal))));
+        }
         let membership = self.membership.clone();
         let proposed = propose(&self.membership, &self.events, by, command);
         Box::pin(async move { proposed.await.map_err(|error| proposal_error(error, membership.waits_for())) })

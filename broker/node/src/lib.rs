@@ -30,6 +30,7 @@ mod data_directory;
 mod events;
 mod file_limit;
 mod first_start;
+mod growth;
 mod handle;
 mod ignored_settings;
 mod incidents;
