@@ -28,6 +28,11 @@ pub(crate) fn weight(filter: &str) -> usize {
     filter.len() + 128 * filter.split('/').count()
 }
 
+/// The bytes that filters of this [`weight`] count for in the node's limit. Both the connection and the node index them.
+pub(crate) fn memory(weight: usize) -> usize {
+    2 * weight
+}
+
 /// The granted options of a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
@@ -106,6 +111,11 @@ impl Subscriptions {
     /// The total [`weight`] of the filters.
     pub(crate) fn weight(&self) -> usize {
         self.weight
+    }
+
+    /// The [`memory`] of all filters.
+    pub(crate) fn memory(&self) -> usize {
+        memory(self.weight)
     }
 
     pub(crate) fn get(&self, filter: &str) -> Option<Options> {

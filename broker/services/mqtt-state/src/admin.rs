@@ -326,9 +326,12 @@ impl MqttState {
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         let counters = &self.node().counters;
+        let vhosts: Vec<Totals> =
+            self.followers().iter().filter(|it| it.leader_epoch().is_some()).map(|it| it.totals()).collect();
+        let most_retained = vhosts.iter().map(|totals| totals.retained_bytes).max().unwrap_or(0);
         Statistics {
-            vhosts: self.followers().iter().filter(|it| it.leader_epoch().is_some()).map(|it| it.totals()).collect(),
-            retained_limit: self.node().retained_limit(),
+            vhosts,
+            retained_limit: self.node().retained_limit(most_retained),
             takeovers: counters.takeovers.load(Relaxed),
             wills_published: counters.wills_published.load(Relaxed),
             wills_dropped: counters.wills_dropped.load(Relaxed),

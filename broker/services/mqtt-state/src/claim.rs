@@ -17,6 +17,7 @@ use warren_catalog::{Capability, Verb};
 use warren_client_layer::streams::{Offset, QueueId, StreamError};
 use warren_convert::mqtt::Publication;
 use warren_membership::clock;
+use warren_memory::Reservation;
 
 use crate::Pending;
 use crate::error::StateError;
@@ -121,6 +122,8 @@ struct ClaimState {
     inherited_unsent: Option<Offset>,
     /// See [`Claim::set_first_unsent`].
     final_unsent: Option<Offset>,
+    /// The memory of the connection's subscriptions.
+    subscriptions: Mutex<Reservation>,
     has_ended: bool,
 }
 
@@ -179,6 +182,7 @@ impl Claim {
             return Err(error);
         }
         let mut held = Box::new(ClaimState {
+            subscriptions: Mutex::new(follower.node.memory.charge(0)),
             follower,
             slot,
             number: id.number,
@@ -262,6 +266,23 @@ impl Claim {
         _ = if is_subscribed { direct.insert(filter.into()) } else { direct.remove(filter) };
     }
 
+    /// Reserves this many bytes for a new subscription. Returns `false` if the node has no room.
+    #[must_use]
+    pub fn reserve_subscription(&self, bytes: usize) -> bool {
+        let has_room = bytes as u64 <= self.0.follower.node.room();
+        if has_room {
+            let mut reservation = self.0.subscriptions.lock();
+            let total = reservation.bytes() + bytes;
+            reservation.resize(total);
+        }
+        has_room
+    }
+
+    /// Replaces the reservations of [`Self::reserve_subscription`] with the bytes that all subscriptions take now.
+    pub fn charge_subscriptions(&self, bytes: usize) {
+        self.0.subscriptions.lock().resize(bytes);
+    }
+
     /// Whether [`Self::retain`] would accept the message now. This node may not have applied an acknowledged deletion
     /// yet, so call [`Self::sync`] before a message is rejected.
     #[must_use]
@@ -281,11 +302,20 @@ impl Claim {
         let source = Source::Publish(self.epoch());
         let messages = follower.prepare_retained(&self.0.client_id, source, follower.next_id(), publication);
         let appended = messages.map(|messages| follower.append_messages(messages));
+        let growth = follower.state.read().retained.growth(publication);
+        let reservation = follower.node.memory.charge(if appended.is_ok() { growth as usize } else { 0 });
+        let follower = Arc::clone(follower);
         Box::pin(async move {
-            match appended?.await {
-                Err(StreamError::TooLarge(text)) => Err(StateError::Limit(text)),
-                other => Ok(other.map(drop)?),
+            let offset = match appended?.await {
+                Err(StreamError::TooLarge(text)) => return Err(StateError::Limit(text)),
+                other => other?,
+            };
+            // Otherwise clients could outrun this node's copy of the state, against which the limits are checked.
+            if let Some(offset) = offset.filter(|_| reservation.bytes() > 0) {
+                // The message is committed, so it is acknowledged even if the copy stays behind.
+                _ = follower.wait_for(Offset(offset.0 + 1)).await;
             }
+            Ok(())
         })
     }
 

@@ -207,13 +207,13 @@ impl Follower {
                 state.sessions.standings(&client_id).for_each(|(id, standing)| notify(id, standing));
             }
         }
-        self.charge.lock().resize(state.bytes());
+        self.charge.lock().resize(state.memory());
     }
 
     fn replace(&self, loaded: State) {
         let mut state = self.state.write();
         *state = loaded;
-        self.charge.lock().resize(state.bytes());
+        self.charge.lock().resize(state.memory());
         for (number, slot) in self.slots.lock().iter() {
             match state.sessions.standing(Id { owner: self.owner, number: *number }) {
                 Some(standing) => _ = slot.update(standing),

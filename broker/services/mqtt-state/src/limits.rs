@@ -1,7 +1,8 @@
 //! The limits on a virtual host's sessions and retained messages: its own, and the node's for all virtual hosts.
 //!
 //! They are checked against this node's copy of the state, so records in flight can exceed them. Committed records are
-//! always applied.
+//! always applied. The node's limit also covers its own retained messages in flight, and the subscriptions of its
+//! connections.
 
 use warren_convert::mqtt::Publication;
 
@@ -11,15 +12,19 @@ use crate::record::Opened;
 use crate::service::Node;
 
 impl Node {
-    /// Retained messages are accepted while less than this many bytes of the pool are used, so that they leave room for
-    /// connections.
-    fn retained_ceiling(&self) -> u64 {
+    /// Retained messages and subscriptions may fill the pool up to this many bytes, which leaves room for connections.
+    fn ceiling(&self) -> u64 {
         self.memory.limit() as u64 / 4 * 3
     }
 
-    /// The most bytes of retained messages that one virtual host can have.
-    pub(crate) fn retained_limit(&self) -> u64 {
-        self.settings.max_retained_size.min(self.retained_ceiling())
+    /// The size that the retained messages of a virtual host can reach at most, if they have `bytes` now.
+    pub(crate) fn retained_limit(&self, bytes: u64) -> u64 {
+        self.settings.max_retained_size.min(bytes + self.room())
+    }
+
+    /// The bytes that are left for retained messages and subscriptions.
+    pub(crate) fn room(&self) -> u64 {
+        self.room_below(self.ceiling())
     }
 
     /// The bytes that may be added before the pool holds `ceiling` bytes.
@@ -29,18 +34,18 @@ impl Node {
 }
 
 impl Follower {
-    /// Checks that a message may be retained.
-    pub(crate) fn check_retained_size(&self, publication: &Publication<'_>) -> Result<(), StateError> {
+    /// Checks that a message may be retained, and returns the bytes of memory that it would add.
+    pub(crate) fn check_retained_size(&self, publication: &Publication<'_>) -> Result<u64, StateError> {
         let retained = &self.state.read().retained;
         let limit = self.node.settings.max_retained_size;
         if !retained.has_room_for(publication, limit) {
             return Err(self.exceeded("retained messages", "mqtt.max-retained-size", limit));
         }
-        let ceiling = self.node.retained_ceiling();
-        if !retained.has_room_for(publication, retained.bytes() + self.node.room_below(ceiling)) {
-            return Err(out_of_memory(ceiling));
+        let growth = retained.growth(publication);
+        if growth > self.node.room() {
+            return Err(out_of_memory(self.node.ceiling()));
         }
-        Ok(())
+        Ok(growth)
     }
 
     /// Checks that a connection may be opened.
@@ -63,7 +68,5 @@ impl Follower {
 }
 
 fn out_of_memory(ceiling: u64) -> StateError {
-    StateError::Limit(format!(
-        "the MQTT sessions and retained messages of all vhosts would exceed {ceiling} bytes of this node's memory"
-    ))
+    StateError::Limit(format!("the MQTT state of all vhosts would exceed {ceiling} bytes of this node's memory"))
 }

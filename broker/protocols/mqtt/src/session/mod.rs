@@ -183,6 +183,7 @@ impl Session {
                     state.steps.push_back(Step::Join(filter.clone()));
                 }
             }
+            claim.charge_subscriptions(state.subscriptions.memory());
         }
         Self {
             wire,

@@ -161,6 +161,7 @@ impl Session {
             Step::Reply(packet) => {
                 self.wire.out.send(&packet);
                 self.state.is_paused = false;
+                self.claim.charge_subscriptions(self.state.subscriptions.memory());
             }
             Step::Packet(packet) => self.on_packet(*packet)?,
             Step::Log(fault) => {

@@ -10,7 +10,7 @@ use super::Session;
 use super::steps::Step;
 use crate::bindings::Bindings;
 use crate::fault::Fault;
-use crate::subscriptions::{Options, Path, is_shared, weight};
+use crate::subscriptions::{Options, Path, is_shared, memory, weight};
 
 /// The average [`weight`] that a client's filters may have when it reaches the limit on their number.
 const AVERAGE_WEIGHT: usize = 1 << 10;
@@ -79,7 +79,7 @@ impl Session {
         if slots.any(|(index, _)| index.is_none()) && self.connection.context.may_log() {
             warn!(
                 client_id = self.client_id,
-                "subscription rejected: the filters exceed mqtt.max-subscriptions or their total size"
+                "subscription rejected: the filters exceed mqtt.max-subscriptions, their total size or the node's memory"
             );
         }
         let (has_queue, is_persistent) = (self.has_queue, self.is_persistent);
@@ -149,7 +149,8 @@ impl Session {
             let is_new = subscriptions.get(filter).is_none() && !indexes.contains_key(filter);
             if is_new {
                 let total_weight = subscriptions.weight() + *new_weight + weight(filter);
-                if subscriptions.len() + *new_count >= max_count || total_weight > max_weight {
+                let is_within_limits = subscriptions.len() + *new_count < max_count && total_weight <= max_weight;
+                if !is_within_limits || !self.claim.reserve_subscription(memory(weight(filter))) {
                     slots.push((None, options.qos));
                     continue;
                 }

@@ -43,9 +43,9 @@ impl State {
         None
     }
 
-    /// The bytes that count for the limits.
-    pub(crate) fn bytes(&self) -> usize {
-        usize::try_from(self.sessions.bytes() + self.retained.bytes()).unwrap_or(usize::MAX)
+    /// The bytes that count for the node's limit.
+    pub(crate) fn memory(&self) -> usize {
+        usize::try_from(self.sessions.bytes() + self.retained.memory()).unwrap_or(usize::MAX)
     }
 
     /// The deletions of records that have no effect any more.

@@ -14,6 +14,9 @@ use crate::record::Id;
 const MESSAGE_OVERHEAD: u64 = 128;
 const LEVEL_OVERHEAD: u64 = 64;
 
+/// The further memory of a level that no other topic shares. It counts only for the node's limit.
+const UNSHARED_LEVEL_OVERHEAD: u64 = 80;
+
 /// A retained message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retained {
@@ -47,13 +50,24 @@ impl Retained {
 fn size(publication: &Publication<'_>) -> u64 {
     let Publication { topic, properties, payload, .. } = publication;
     let bytes = topic.len() + properties.len() + payload.len();
-    MESSAGE_OVERHEAD + LEVEL_OVERHEAD * topic.split('/').count() as u64 + bytes as u64
+    MESSAGE_OVERHEAD + LEVEL_OVERHEAD * levels(topic) + bytes as u64
+}
+
+/// The most bytes of memory that a message takes.
+fn memory(publication: &Publication<'_>) -> u64 {
+    size(publication) + UNSHARED_LEVEL_OVERHEAD * levels(publication.topic)
+}
+
+fn levels(topic: &str) -> u64 {
+    topic.split('/').count() as u64
 }
 
 #[derive(Default)]
 pub(crate) struct RetainedMessages {
     topics: TopicTree<Arc<Retained>>,
     bytes: u64,
+    /// The sum of [`memory`].
+    memory: u64,
     /// The records of expiring messages with the time from which they are obsolete, which is 0 once they are replaced.
     expiring: HashMap<Id, (u64, Arc<Retained>)>,
     agenda: BTreeSet<(u64, Id)>,
@@ -68,12 +82,14 @@ impl RetainedMessages {
             self.schedule(id, message.expires_at().unwrap_or(u64::MAX), Arc::clone(&message));
         }
         self.bytes += size(&publication);
+        self.memory += memory(&publication);
         self.topics.insert(publication.topic, message);
     }
 
     pub(super) fn remove(&mut self, topic: &str) {
         let Some(message) = self.topics.remove(topic) else { return };
         self.bytes -= size(&message.publication());
+        self.memory -= memory(&message.publication());
         if let Some(id) = message.id.as_deref().copied() {
             self.schedule(id, 0, message);
         }
@@ -107,6 +123,20 @@ impl RetainedMessages {
         let replaced = self.topics.get(publication.topic).map_or(0, |message| size(&message.publication()));
         let size = size(publication);
         publication.payload.is_empty() || size <= replaced || self.bytes - replaced + size <= limit
+    }
+
+    /// The bytes of memory that storing the message would add.
+    pub(crate) fn growth(&self, publication: &Publication<'_>) -> u64 {
+        if publication.payload.is_empty() {
+            return 0;
+        }
+        let replaced = self.topics.get(publication.topic).map_or(0, |message| memory(&message.publication()));
+        memory(publication).saturating_sub(replaced)
+    }
+
+    /// The most bytes of memory that the messages take.
+    pub(crate) fn memory(&self) -> u64 {
+        self.memory
     }
 
     pub(crate) fn get(&self, topic: &str, now: u64) -> Option<Arc<Retained>> {
