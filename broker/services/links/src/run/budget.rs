@@ -23,7 +23,7 @@ pub(super) struct RunMemory {
     /// Whether the arriving message has its memory. It is then read to its end, because runs that waited with parts of
     /// messages could deadlock.
     pub(super) is_admitted: bool,
-    /// The size of the last published message, which stays in memory until all of it is written.
+    /// The size of the last published message, which stays in memory until all of it is written. Zero from then on.
     pub(super) last_published: usize,
     /// The number of moved messages at the last tick.
     moved: u64,
@@ -69,13 +69,15 @@ impl RunMemory {
 
 impl Run<'_> {
     fn usage(&mut self) -> Usage {
-        let memory = &self.memory;
+        let memory = &mut self.memory;
         let resident = (self.flow.total_bytes() as usize).saturating_sub(memory.spool.bytes());
         let arriving = if memory.is_admitted { self.source.incoming() } else { 0 };
-        let output = match self.target.connection().unsent() {
-            0 => 0,
-            unsent => unsent.max(memory.last_published),
-        };
+        let unsent = self.target.connection().unsent();
+        if unsent == 0 {
+            // Otherwise each later heartbeat would be charged with that size, and idle links could exhaust the pool.
+            memory.last_published = 0;
+        }
+        let output = unsent.max(memory.last_published);
         // The output shares its bodies with the flow.
         let stuck = if memory.stalled_ticks >= STALLED_TICKS { output.saturating_sub(resident) } else { 0 };
         Usage { moving: resident.max(output) - stuck + arriving, stuck }
