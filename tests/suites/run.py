@@ -55,6 +55,7 @@ def print_suites() -> None:
         print(title, *(f"  {suite.name:25}{suite.purpose}" for suite in suites), "", sep="\n")
     print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "soak")), sep="\n")
     print("\nSlices of make soak", *(f"  {f'SLICE={number}':25}{' '.join(part)}" for number, part in enumerate(table.SLICES)), sep="\n")
+    print(f"  {'Every slice':25}{' '.join(table.EVERY_SLICE)}")
 
 
 def slice_number() -> int:
@@ -68,7 +69,7 @@ def slice_number() -> int:
 
 
 def members_of(name: str) -> list[str]:
-    return list(table.SLICES[slice_number()]) if name == "slice" else GROUPS.get(name, name).split()
+    return [*table.SLICES[slice_number()], *table.EVERY_SLICE] if name == "slice" else GROUPS.get(name, name).split()
 
 
 def resolve(names: list[str]) -> list[Suite]:

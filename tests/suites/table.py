@@ -163,6 +163,8 @@ TEST = [
           [python("conformance/run.py")]),
     Suite("differential-method", "The generator and the comparison of the suite differential, with an injected difference", "python",
           [Unittest("differential.test_method")]),
+    Suite("generated-method", "The generator and the oracle of the suite soak-generated, without a cluster", "python",
+          [Unittest("generated.test_*")], after=()),
     Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [Unittest("ctl.test_*")]),
     Suite("edges", "Every number in options and links, at its edges; a node that lists only itself", "python", [
         Unittest("edges.test_*"),
@@ -228,6 +230,8 @@ SOAK = [
           "python", [Unittest("memory.matrix memory.publishers memory.definitions")], in_slice={"SCALE": "0.5"}),
     Suite("soak-churn", "A year of short-lived objects in every protocol leaves nothing behind (SCALE=1, OPTIONS=workloads)", "build python",
           [python('churn/run.py --scale "${SCALE:-1}"')], in_slice={"SCALE": "0.2"}),
+    Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
+          [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"MINUTES": "0.5"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
     Suite("soak-edges", "The edges of policies and queue arguments, and of each option alone (ONLY=replication selects options by prefix)", "python",
           [Unittest("edges.policies edges.one_by_one")], in_slice={"ONLY": "replication"}),
@@ -304,6 +308,8 @@ SLICES = [
     ("outbox-databases", "soak-churn", "soak-edges"),
     ("soak-memory",),
 ]
+# These run after each slice, with the seeds of the commit.
+EVERY_SLICE = ("soak-generated",)
 
 ON_REQUEST = [
     FUZZ,

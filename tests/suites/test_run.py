@@ -168,9 +168,15 @@ class Selection(unittest.TestCase):
 
     def test_a_slice_runs_its_suites_shortened(self):
         self.enterContext(mock.patch.object(table, "SLICES", [("bad",), ("good",)]))
+        self.enterContext(mock.patch.object(table, "EVERY_SLICE", ()))
         self.enterContext(mock.patch.dict(os.environ, SLICE="1"))
         self.assertEqual(self.outcome("slice"), (True, ["built", "one binary", "two 1"]))
         self.assertIn("2 passed, 0 failed, 0 skipped", sys.stdout.getvalue())
+
+    def test_some_suites_are_part_of_every_slice(self):
+        for number in range(len(table.SLICES)):
+            with mock.patch.dict(os.environ, SLICE=str(number)):
+                self.assertIn("soak-generated", run.members_of("slice"))
 
     def test_the_callers_size_replaces_that_of_the_suite_and_the_slice(self):
         self.enterContext(mock.patch.dict(os.environ, SIZE="7"))
@@ -224,7 +230,7 @@ class Table(unittest.TestCase):
         self.assertEqual({f"tests.{path.parent.name}.{path.stem}" for path in paths} - modules, set())
 
     def test_each_long_suite_is_in_one_slice(self):
-        self.assertCountEqual([name for part in table.SLICES for name in part], [suite.name for suite in table.SOAK])
+        self.assertCountEqual([name for part in [*table.SLICES, table.EVERY_SLICE] for name in part], [suite.name for suite in table.SOAK])
 
     def test_contributing_assigns_each_long_suite_to_a_directory(self):
         section = (scheduler.ROOT / "CONTRIBUTING.md").read_text().partition("### Run the long tests")[2].partition("\n#")[0]

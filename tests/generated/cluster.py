@@ -1,0 +1,48 @@
+"""The nodes of a plan."""
+
+import os
+import pathlib
+import shutil
+
+from tests.generated.plan import Machines
+from tests.memory.limited import MIB, LimitedCluster
+from tests.support.cluster import Node, free_port
+
+LISTENERS = ("mqtt", "kafka", "stream", "stomp")
+
+
+class PlannedCluster(LimitedCluster):
+    """Nodes with the plan's limits, whose listeners keep their ports across restarts."""
+
+    def __init__(self, machines: Machines) -> None:
+        super().__init__(f'topology.semantics="{machines.semantics}"', nodes=machines.nodes, limit=machines.memory_mib * MIB)
+        self.machines = machines
+        free: set[int] = set()
+        while len(free) < len(LISTENERS) * machines.nodes:
+            free.add(free_port())
+        self.ports = {node.name: {"amqp": node.port} | {name: free.pop() for name in LISTENERS} for node in self.nodes}
+        # Further options for the next start of each node.
+        self.overrides: dict[str, dict[str, str]] = {}
+
+    def run(self, node: Node, **environment: str) -> None:
+        environment |= {f"WARREN_{name.upper()}__LISTEN": f"127.0.0.1:{self.ports[node.name][name]}" for name in LISTENERS}
+        environment |= {"WARREN_NODE__THREADS": str(self.machines.threads), "WARREN_CLUSTER__LEASE": self.machines.lease}
+        pinning = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]
+        if self.machines.is_pinned and node.prefix[-len(pinning):] != pinning:
+            node.prefix = [*node.prefix, *pinning]
+        super().run(node, **environment | self.overrides.get(node.name, {}))
+
+    def shut_down(self, node: Node) -> int:
+        """Stops a node in order, and returns its exit status."""
+        process = self.running.pop(node)
+        node.stop()
+        return process.wait()
+
+    def step(self, what: str, work):
+        """Runs the function on the caller's thread, without the report of the memory tests."""
+        self.check()
+        return work()
+
+    def save_logs(self, directory: pathlib.Path) -> None:
+        for node in self.nodes:
+            shutil.copy(node.directory / "log", directory / f"{node.name}.log")

@@ -1,0 +1,235 @@
+"""Draws a plan from a seed."""
+
+from random import Random
+
+from tests.generated import settings
+from tests.generated.plan import Consumer, Machines, Plan, Publisher, Queue, Route, Shovel, Step
+
+# These kinds of route deliver to every bound queue.
+FAN_OUTS = ("direct", "fanout", "topic", "headers", "x-recent-history", "x-delayed-message", "amq.topic", "alternate",
+            "alternate-policy", "alternate-definition", "chain")
+# These choose one queue, so they get only one.
+SINGLE_ROUTES = ("default", "x-consistent-hash", "x-modulus-hash", "x-random")
+PUBLISHER_STYLES = {
+    "amqp091": ["confirm", "confirm", "transaction", "resend"],
+    "amqp10": ["confirm"],
+    "stomp": ["confirm", "confirm", "transaction"],
+    "mqtt3": ["qos1", "qos2"],
+    # Paho does not report the reason code of a PUBREC, so the outcome of QoS 2 would be unknown.
+    "mqtt5": ["qos1"],
+    "kafka": ["confirm", "transaction"],
+    "stream": ["confirm"],
+}
+ALL_ATTRIBUTES = ["colour", "group", "key", "priority", "ttl_ms"]
+ATTRIBUTES = {"amqp091": ALL_ATTRIBUTES, "amqp10": ALL_ATTRIBUTES, "stomp": ALL_ATTRIBUTES, "stream": ["colour", "key"],
+              "mqtt3": [], "mqtt5": ["colour", "group", "key"], "kafka": ["colour", "group"]}
+VERDICTS = {"amqp091": ["reject", "fail", "nack"], "amqp10": ["reject", "fail", "release"], "stomp": ["reject", "nack"]}
+FAULTS = ("kill", "kill", "stop", "freeze", "kill majority", "kill all", "disk alarm")
+# These actions are undone afterwards.
+ENCLOSING = (*FAULTS, "queues pause", "node drain")
+COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-messages", "queues rebalance", "queues verify",
+            "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete")
+# A publisher's share of the load, counting each copy of a fan-out.
+MESSAGES_PER_SECOND = 300
+BYTES_PER_SECOND = 2_000_000
+MAX_SECONDS = 60
+
+
+class Generator:
+    """Builds the queues from the last to the first, so that each one's destinations exist before it."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = Random(seed)
+        self.plan = Plan(seed)
+        # The queues that each queue's messages can reach, including itself.
+        self.reach: dict[str, set[str]] = {}
+        # The queue to which the operator may move each queue's messages.
+        self.parking: dict[str, str] = {}
+
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
+
+    def draw(self) -> Plan:
+        choice = self.random.choice
+        self.plan.machines = Machines(
+            nodes=choice([1, 3, 3, 3, 3, 3, 3, 5]), threads=choice([1, 2, 4]), memory_mib=choice([384, 512, 2048]),
+            is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]))
+        self.plan.idle_queues = choice([0, 0, 0, 20, 200])
+        self.plan.imports_queues = self.chance(0.15)
+        for number in reversed(range(choice([2, 5, 8, 12, 12, 24]))):
+            self.add_queue(f"q{number}")
+        for queue in self.plan.queues:
+            self.add_consumers(queue)
+        count = max(2, min(12, len(self.plan.queues) * self.random.randint(2, 4) // 4))
+        self.plan.publishers = [self.draw_publisher(f"p{number}", count) for number in range(count)]
+        steps = [self.draw_step(ENCLOSING + COMMANDS) for _ in range(self.random.randint(3, 9))]
+        self.plan.steps = [step for step in steps if step]
+        return self.plan
+
+    def add_queue(self, label: str) -> None:
+        queue = Queue(label, self.random.choice(["classic"] * 4 + ["quorum"] * 3 + ["stream"] * 2))
+        if queue.type == "classic":
+            queue.lifetime = self.random.choice(["durable"] * 6 + ["transient", "exclusive", "auto-delete", "mqtt-session", "mqtt-shared"])
+        if queue.lifetime.startswith("mqtt"):
+            queue.topic = label
+            queue.name = f"mqtt-shared-g/{label}/#" if queue.lifetime == "mqtt-shared" else f"mqtt-subscription-{label}qos1"
+        later = self.plan.queues
+        dead_letters = None
+        if later and queue.type != "stream" and self.chance(0.6):
+            dead_letters = self.add_route(self.random.choice(later), self.random.choice([1, 1, 2]), for_dead_letters=True)
+        settings.configure(self.random, self.plan.machines, queue, dead_letters)
+        targets = list(dead_letters.queues) if dead_letters else []
+        durable = [it.name for it in later if it.lifetime == "durable"]
+        if durable and queue.lifetime == "durable":
+            if self.chance(0.12):
+                targets.append(self.add_shovel(queue, self.random.choice(durable)))
+            if queue.type != "stream" and self.chance(0.5):
+                self.parking[queue.name] = self.random.choice(durable)
+                targets.append(self.parking[queue.name])
+        self.reach[queue.name] = {queue.name}.union(*(self.reach[it] for it in targets))
+        later.insert(0, queue)
+
+    def add_shovel(self, source: Queue, target: str) -> str:
+        is_policy = not source.policy and self.chance(0.5)
+        if is_policy:
+            shovel = {"dest-uri": "amqp://", "dest-queue": target, "dest-predeclared": True}
+            source.policy = {"mode": "remote", "apply-to": "queues", "remote": {"shovel": shovel}}
+        self.plan.shovels.append(Shovel(source.name, target, is_policy))
+        return target
+
+    def add_route(self, first: Queue, width: int, kind: str = "", for_dead_letters: bool = False) -> Route:
+        """A route to `first` and up to `width` queues in all, from which no message can reach the same queue twice."""
+        queues = [first.name]
+        reached = set(self.reach[first.name])
+        for other in self.random.sample(self.plan.queues, len(self.plan.queues)):
+            # A key has one first level, so it matches only one MQTT queue.
+            if len(queues) < width and not other.topic and not reached & self.reach[other.name]:
+                queues.append(other.name)
+                reached |= self.reach[other.name]
+        kinds = [*FAN_OUTS, *SINGLE_ROUTES, "default", "default"] if len(queues) == 1 else list(FAN_OUTS)
+        if for_dead_letters:
+            kinds.remove("x-delayed-message")
+        kind = "amq.topic" if first.topic else kind or self.random.choice(kinds)
+        name = f"r{len(self.plan.routes)}"
+        if kind == "default":
+            route = Route(kind, "", first.name, queues)
+        else:
+            route = Route(kind, "amq.topic" if kind == "amq.topic" else name, f"{first.topic or 'key'}.{name}", queues)
+        self.plan.routes.append(route)
+        return route
+
+    def draw_publisher(self, name: str, publishers: int) -> Publisher:
+        choice = self.random.choice
+        # Early queues have more destinations behind them.
+        first = self.plan.queues[min(self.random.randrange(len(self.plan.queues)) for _ in range(2))]
+        protocols = ["amqp091"] * 4 + ["amqp10", "amqp10", "stomp", "stomp", "mqtt3", "mqtt5", "kafka"]
+        protocol = choice(protocols + ["kafka", "stream"] * 4 if first.type == "stream" else protocols)
+        style = choice(PUBLISHER_STYLES[protocol])
+        if protocol in ("kafka", "stream") and first.type == "stream":
+            route = self.add_route(first, 1, "default")
+        elif protocol == "kafka":
+            route = self.add_route(first, choice([1, 3]), "direct")
+            style = "confirm"
+        else:
+            route = self.add_route(first, choice([1, 1, 2, 4, 24]), "amq.topic" if protocol.startswith("mqtt") else "")
+        attributes = [it for it in ATTRIBUTES[protocol] if self.chance(0.25 if it == "ttl_ms" else 0.65)]
+        if protocol == "kafka" and route.kind == "default":
+            # Towards an exchange, a record's key is its routing key.
+            attributes.append("key")
+        if route.kind == "x-delayed-message":
+            attributes.append("delay_ms")
+        sizes = choice([[20], [20, 200], [20, 200], [20, 200, 5000], [3000, 6000], [20] * 9 + [150_000], [200] * 49 + [1_500_000]])
+        batch = choice([1, 1, 5, 20, 100])
+        copies = len(route.queues) * publishers
+        seconds_each = copies * max(1 / MESSAGES_PER_SECOND, sum(sizes) / len(sizes) / BYTES_PER_SECOND)
+        return Publisher(name, protocol, route, self.random.randrange(self.plan.machines.nodes), style, batch,
+                         pause=round(min(batch * seconds_each, 4), 3), max_messages=max(batch, int(MAX_SECONDS / seconds_each)),
+                         sizes=sizes, attributes=attributes, reconnect_after=choice([None, None, 1.0, 5.0]))
+
+    def add_consumers(self, queue: Queue) -> None:
+        if queue.is_temporary or queue.lifetime == "mqtt-session":
+            count = 1
+        else:
+            count = self.random.choice([1, 2, 3] if queue.topic else [0, 0, 1, 1, 2, 3, 5])
+        for _ in range(count):
+            self.plan.consumers.append(self.draw_consumer(f"c{len(self.plan.consumers)}", queue))
+
+    def draw_consumer(self, name: str, queue: Queue) -> Consumer:
+        choice = self.random.choice
+        if queue.topic:
+            protocol = choice(["mqtt3", "mqtt5"])
+        elif queue.is_temporary:
+            protocol = "amqp091"
+        else:
+            protocol = choice(["amqp091", "amqp091", "amqp10", "stomp", *(["kafka", "stream"] if queue.type == "stream" else [])])
+        consumer = Consumer(name, protocol, queue.name, self.random.randrange(self.plan.machines.nodes), prefetch=choice([1, 3, 20, 500]),
+                            starts_after=choice([0, 0, 0, 2, 8]), reconnect_after=choice([None, None, None, 0.7, 4.0]),
+                            drops_connection=self.chance(0.4))
+        if protocol in VERDICTS and not queue.is_temporary and self.chance(0.2):
+            consumer.colour = choice(settings.COLOURS)
+        if queue.type == "stream":
+            # Each session reads the stream from its start.
+            consumer.reconnect_after = choice([None, None, 6.0])
+            consumer.prefetch = choice([20, 500])
+            return consumer
+        consumer.batch = min(consumer.prefetch, choice([1, 1, 10]))
+        consumer.work_time = choice([0, 0, 0.005, 0.05])
+        consumer.verdicts = {"ack": 10} | {it: choice([1, 4]) for it in VERDICTS.get(protocol, []) if self.chance(0.45)}
+        if protocol in VERDICTS and self.chance(0.15):
+            consumer.priority = choice([1, 5])
+        if protocol in ("amqp091", "stomp") and self.chance(0.1):
+            consumer.style = "no-ack"
+        can_poll = protocol == "amqp091" and queue.lifetime == "durable" and "x-single-active-consumer" not in queue.arguments
+        if can_poll and not consumer.colour and self.chance(0.15):
+            consumer.style = "get"
+        return consumer
+
+    def draw_step(self, actions: tuple[str, ...]) -> Step | None:
+        """A step, or None if the plan has no object for the action that was drawn."""
+        action = self.random.choice(actions)
+        step = Step(action, delay=round(self.random.uniform(0.2, 1.5), 2))
+        machines = self.plan.machines
+        count = {"kill all": machines.nodes, "kill majority": machines.nodes // 2 + 1}.get(action, 1)
+        if action in (*FAULTS, "node drain", "disconnect"):
+            step.nodes = self.random.sample(machines.names, count)
+        elif action not in ("queues rebalance", "queues verify"):
+            candidates = self.queues_for(action)
+            if not candidates:
+                return None
+            queue = self.random.choice(candidates)
+            step.queue = queue.name
+            if action in ("queues move", "queues redrive"):
+                step.target = self.parking[queue.name]
+            if action == "policy apply":
+                step.policy = settings.draw_policy(self.random, machines, queue, settings.structure_of(queue.policy))
+        if action in ENCLOSING:
+            step.duration = self.random.choice([0, 0.5, 2.5])
+            if self.chance(0.6):
+                step.during = self.draw_step(COMMANDS if action in FAULTS else FAULTS + COMMANDS)
+        return step
+
+    def queues_for(self, action: str) -> list[Queue]:
+        """The queues on which a command is valid. Those that get messages are preferred."""
+        lasting = [it for it in self.plan.queues if not it.is_temporary]
+        match action:
+            case "queues move" | "queues redrive":
+                valid = [it for it in lasting if it.name in self.parking]
+            case "queues purge" | "queues delete-messages":
+                valid = [it for it in lasting if it.type != "stream"]
+            case "policy apply":
+                valid = [it for it in lasting if "remote" not in it.policy]
+            case "policy delete":
+                valid = [it for it in lasting if it.policy and "remote" not in it.policy and not settings.structure_of(it.policy)]
+            case "policy primary":
+                valid = [it for it in lasting if "primary-backup" in it.policy]
+            case "shovel delete":
+                valid = [self.plan.queue(it.source) for it in self.plan.shovels if not it.is_policy]
+            case _:
+                valid = lasting
+        fed = {name for publisher in self.plan.publishers for name in publisher.route.queues}
+        return [it for it in valid if it.name in fed] or valid
+
+
+def generate(seed: int) -> Plan:
+    """The same seed always gives the same plan."""
+    return Generator(seed).draw()

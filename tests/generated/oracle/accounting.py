@@ -1,0 +1,88 @@
+"""No confirmed message is lost, none appears where it cannot be, and publishes are refused only for a reason."""
+
+from collections.abc import Iterator
+
+from tests.generated.oracle.history import Violation
+from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
+
+
+def is_accounted_for(journeys: Journeys, queue: str, message: str) -> bool:
+    """Whether the message has a permitted exit, and is accounted for in all queues to which that exit leads."""
+    exits = journeys.stays[queue][message].exits
+    return any(all(is_accounted_for(journeys, target, message) for target in it.targets) for it in exits if not it.is_copy)
+
+
+def losses(journeys: Journeys) -> Iterator[Violation]:
+    """Guarantee 1 of REPLICATION.md. A message that was delivered from a queue was also stored there."""
+    history = journeys.history
+    for queue, stays in journeys.stays.items():
+        for name, stay in stays.items():
+            is_confirmed = stay.message.outcome == "confirmed" and stay.ways & {"publish", "delay"}
+            if (is_confirmed or name in history.by_queue[queue]) and not is_accounted_for(journeys, queue, name):
+                exits = sorted({f"{it.reason} to {', '.join(it.targets)}" for it in stay.exits})
+                yield Violation("lost", f"{name} is missing from {queue}; exits that lead nowhere: {exits}")
+
+
+def strays(journeys: Journeys) -> Iterator[Violation]:
+    """A queue delivers only intact messages that a route or a permitted exit has brought, and that the selectors accept."""
+    history = journeys.history
+    for queue, delivered in history.by_queue.items():
+        stored_colour = history.rules(queue)[0].colour
+        for name, deliveries in delivered.items():
+            stay = journeys.stays[queue].get(name)
+            if not stay:
+                yield Violation("stray", f"{queue} delivered {name}, which no route or permitted exit leads to it")
+                continue
+            message = stay.message
+            if not all(it.is_intact for it in deliveries):
+                yield Violation("damaged", f"{queue} delivered {name} with another body")
+            wanted = {history.consumer(it.session).colour for it in deliveries} | {stored_colour if stay.is_direct else None}
+            if wanted - {None, message.colour}:
+                yield Violation("selector", f"{queue} delivered {name} ({message.colour}) despite a selector")
+            if message.delay_ms and deliveries[0].time < message.sent + message.delay_ms / 1000 - CLOCK_SLACK:
+                yield Violation("early", f"{queue} delivered {name} before its delay of {message.delay_ms} ms had passed")
+
+
+def refusals(journeys: Journeys) -> Iterator[Violation]:
+    """Without a fault, only a full `reject-publish` queue refuses a publish, and it never delivers that message."""
+    history = journeys.history
+    for message in history.messages.values():
+        if message.outcome != "refused" or history.has_fault(message.sent, message.answered):
+            continue
+        queues = history.publishers[message.publisher].route.queues
+        if any(history.plan.queue(it).is_temporary for it in queues):
+            continue
+        full = {queue for queue in queues for rules in history.rules(queue, message.sent)
+                if rules.rejects and journeys.crowds[queue].may_exceed(rules, 0)}
+        if not full:
+            yield Violation("refused", f"{message.id} was refused although none of {queues} can have been full")
+        elif all(message.id in history.by_queue[it] for it in full):
+            yield Violation("refused", f"{message.id} was refused, and delivered by {sorted(full)}")
+
+
+def unanswered(journeys: Journeys) -> Iterator[Violation]:
+    """Guarantee 7: clients of surviving nodes keep their connections and consumers, and each publish is answered."""
+    history = journeys.history
+    disconnects = [it for it in history.ledger.operations if it.action == "disconnect"]
+    for session in history.sessions.values():
+        if session.ending != "broken" or session.attached > session.ended:
+            continue
+        if history.has_fault(session.opened, session.ended, session.node):
+            continue
+        if any(it.target == session.node and it.start <= session.ended and it.end >= session.opened for it in disconnects):
+            continue
+        if publisher := history.publishers.get(session.client):
+            # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
+            can_refuse = any(history.plan.queue(queue).is_temporary or any(it.rejects for it in history.rules(queue))
+                             for queue in publisher.route.queues)
+            has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
+            if can_refuse and not has_nacks:
+                continue
+        protocol = (publisher or history.consumers[session.client]).protocol
+        # These protocols report an unavailable queue or a missing lease by closing; see docs/reference/temporary-errors.md.
+        if protocol not in ("amqp091", "amqp10", "stomp") and history.has_fault(session.opened, session.ended):
+            continue
+        yield Violation("disconnected", f"{session.id} ({protocol}) on the healthy {session.node} ended with {session.error}")
+
+
+CHECKS = (losses, strays, refusals, unanswered)

@@ -1,0 +1,77 @@
+"""The counts that each queue reports at the end agree with the ledger; see "Removed messages" in docs/applications/queues.md."""
+
+from collections.abc import Iterator
+
+from tests.generated.ledger import NEVER, Census
+from tests.generated.oracle.history import Violation
+from tests.generated.oracle.journeys import Exit, Journeys, Stay
+from tests.generated.plan import Queue, final_reader
+
+
+def counted_as(exit: Exit) -> str:
+    """With a dead-letter exchange, a message leaves by a move."""
+    return "moved" if exit.targets and exit.way != "shovel" else exit.reason
+
+
+def ready_counts(journeys: Journeys) -> Iterator[Violation]:
+    """The final reader gets the messages that were reported as ready, and a queue without consumers has kept its length limit."""
+    history = journeys.history
+    for census in history.ledger.censuses:
+        queue = history.plan.queue(census.queue)
+        if queue.type == "stream":
+            continue
+        stays = journeys.stays[queue.name].values()
+        sessions = [it for it in history.readers[queue.name] if it.client == final_reader(queue).name]
+        read = sum(len(history.by_session.get(it.id, [])) for it in sessions)
+        versions = history.rules(queue.name)
+        can_grow = not all(it.is_direct for it in stays)
+        can_expire = any(it.max_age is not None for it in versions) or any(it.message.ttl_ms is not None for it in stays)
+        can_shrink = can_expire or queue.name in history.shovels or (can_grow and any(it.drops_head for it in versions))
+        if (census.ready > read and not can_shrink) or (census.ready < read and not can_grow):
+            yield Violation("count", f"{queue.name} reported {census.ready} ready messages, and then delivered {read}")
+        if len(history.readers[queue.name]) == len(sessions) and queue.name not in history.shovels:
+            extra = queue.type == "quorum" and any(it.rejects for it in versions)
+            limit = max(it.keys.get("max-length", NEVER) for it in versions) + extra
+            if census.ready > limit * max(it.keys.get("partitions", 1) for it in versions):
+                yield Violation("length limit", f"{queue.name} had {census.ready} ready messages")
+
+
+def is_certainly_stored(journeys: Journeys, queue: Queue, stay: Stay) -> bool:
+    is_confirmed = stay.arrived_by < NEVER and all(it.reason != "not selected" for it in stay.exits)
+    return is_confirmed or stay.message.id in journeys.history.by_queue[queue.name]
+
+
+def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator[Violation]:
+    stays = list(journeys.stays[queue.name].values())
+    has_copies = any(it.repeats or any(exit.repeats and exit.is_copy for exit in it.exits) for it in stays)
+    # A resent publish or dead letter is counted, but is no message of its own.
+    removed = {reason: count for reason, count in census.removed.items() if reason != "repeated"}
+    has_temporary_target = any(journeys.history.plan.queue(target).is_temporary
+                               for stay in stays for exit in stay.exits for target in exit.targets)
+    for reason, count in removed.items():
+        counted = "moved" if reason == "unroutable" and has_temporary_target else reason
+        permitted = sum(any(counted_as(it) == counted for it in stay.exits) for stay in stays)
+        if count > permitted and not (has_copies and permitted):
+            yield Violation("exit count", f"{queue.name} counts {count} as {reason}, which is permitted for {permitted}")
+    if queue.type == "stream":
+        return
+    stored = [it for it in stays if is_certainly_stored(journeys, queue, it)]
+    for reason in {counted_as(exit) for stay in stored for exit in stay.exits}:
+        required = sum({counted_as(it) for it in stay.exits} == {reason} for stay in stored)
+        count = removed.get(reason, 0) + (removed.get("unroutable", 0) if reason == "moved" else 0)
+        if count < required:
+            yield Violation("exit count", f"{queue.name} counts {count} as {reason}, but {required} had no other exit")
+    total = sum(removed.values())
+    if total < len(stored) or (total > len(stays) and not has_copies):
+        yield Violation("exit count", f"{queue.name} counts {removed}, but had between {len(stored)} and {len(stays)} messages")
+
+
+def exit_counts(journeys: Journeys) -> Iterator[Violation]:
+    """Each message that has left is counted once, under a reason that was permitted for it."""
+    history = journeys.history
+    for census in history.ledger.censuses:
+        if not history.may_lose(census.queue, 0):
+            yield from exit_counts_of(journeys, history.plan.queue(census.queue), census)
+
+
+CHECKS = (ready_counts, exit_counts)

@@ -1,0 +1,129 @@
+"""When a message may be delivered, and delivered again."""
+
+import collections
+import itertools
+from collections.abc import Iterator
+
+from tests.generated.ledger import Delivery
+from tests.generated.oracle.history import REMOVING, History, Violation
+from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
+from tests.generated.plan import Queue
+
+# An `x-cache-ttl` of at least this length outlasts a run.
+LONG_CACHE_MS = 600_000
+
+
+def single_copies(journeys: Journeys) -> Iterator[tuple[Queue, list[Delivery]]]:
+    """The deliveries of each message of which a queue, other than a stream, can have had only one copy."""
+    history = journeys.history
+    for queue in history.plan.queues:
+        for name, deliveries in history.by_queue[queue.name].items():
+            stay = journeys.stays[queue.name].get(name)
+            if queue.type != "stream" and stay and not stay.repeats and not history.may_lose(queue.name, stay.message.sent):
+                yield queue, deliveries
+
+
+def is_held(history: History, delivery: Delivery, time: float) -> bool:
+    """Whether the consumer certainly still had the message at that time."""
+    session = history.sessions[delivery.session]
+    return min(delivery.settled, session.ended) > time and not history.is_disturbed(session, session.opened, time)
+
+
+def duplicates(journeys: Journeys) -> Iterator[Violation]:
+    """Guarantees 4 and 6, and "Dead letters" in docs/applications/queues.md: a message returns only after a requeue, and is marked."""
+    history = journeys.history
+    for queue, deliveries in single_copies(journeys):
+        name = deliveries[0].message
+        for earlier, later in itertools.pairwise(deliveries):
+            where = f"{name} from {queue.name} to {earlier.session}, and again to {later.session}"
+            if earlier.verdict in REMOVING and history.is_certain(earlier):
+                yield Violation("duplicate", f"{where} after its {earlier.verdict}")
+            elif is_held(history, earlier, later.time):
+                yield Violation("duplicate", f"{where} while it was unacknowledged")
+        # A client can read its deliveries late, so any one of them may have been the first.
+        if sum(it.redelivered is False for it in deliveries) > 1:
+            verdicts = [it.verdict for it in deliveries]
+            yield Violation("unmarked", f"{queue.name} delivered {name} more than once without `redelivered`; verdicts: {verdicts}")
+
+
+def duplicate_keys(journeys: Journeys) -> Iterator[Violation]:
+    """A deduplicating queue stores no publish whose key it knows."""
+    history = journeys.history
+    for queue in history.plan.queues:
+        arguments = queue.arguments
+        remembers = arguments.get("x-cache-ttl", 0) >= LONG_CACHE_MS and "x-cache-size" not in arguments
+        if not remembers or queue.is_temporary or history.may_lose(queue.name, 0):
+            continue
+        is_partitioned = any(it.is_partitioned for it in history.rules(queue.name))
+        stays = [it for name, it in journeys.stays[queue.name].items() if name in history.by_queue[queue.name] and it.is_direct]
+        keys = collections.Counter((it.message.key, it.message.group if is_partitioned else None) for it in stays if it.message.key)
+        for (key, _), count in keys.items():
+            if count > 1:
+                yield Violation("deduplication", f"{queue.name} delivered {count} messages with the key {key}")
+
+
+def retries(journeys: Journeys) -> Iterator[Violation]:
+    """Delivery limits and retry delays; see docs/applications/queues.md and scheduled.md."""
+    history = journeys.history
+    for queue, deliveries in single_copies(journeys):
+        versions = history.rules(queue.name)
+        is_recent = queue.type == "quorum" and history.plan.machines.semantics == "rabbitmq-4.3"
+        counted = ("fail",) if is_recent else ("fail", "nack")
+        limits = [it.delivery_limit for it in versions]
+        is_delayed = all(it.get("delayed-retry-type") in (None, "all") for it in versions)
+        delay = min(it.keys.get("delayed-retry-min", 0) for it in versions) / 1000 if is_delayed else 0
+        returns = 0
+        for earlier, later in itertools.pairwise(deliveries):
+            if not history.is_certain(earlier):
+                continue
+            returns += earlier.verdict in counted
+            if None not in limits and earlier.verdict in counted and returns > max(limits):
+                yield Violation("delivery limit", f"{queue.name} delivered {later.message} after {returns} returns")
+            if earlier.verdict in ("fail", "nack") and earlier.settled <= later.time < earlier.settled + delay - CLOCK_SLACK:
+                yield Violation("early", f"{queue.name} delivered {later.message} {later.time - earlier.settled:.3f} s after its requeue")
+
+
+def pauses(journeys: Journeys) -> Iterator[Violation]:
+    """A paused queue delivers nothing. Only messages that were published during the pause cannot have been on their way."""
+    history = journeys.history
+    for queue, delivered in history.by_queue.items():
+        for pause in history.operations(queue, "queues pause"):
+            for name, deliveries in delivered.items():
+                message = history.messages.get(name)
+                if message and message.sent > pause.effective_from and deliveries[0].time < pause.effective_until:
+                    yield Violation("paused", f"{queue} delivered {name} to {deliveries[0].session} during a pause")
+
+
+def prefetches(journeys: Journeys) -> Iterator[Violation]:
+    """A consumer holds no more than its prefetch or credit, also after a failover. Partitions may exceed it."""
+    history = journeys.history
+    for name, deliveries in history.by_session.items():
+        consumer = history.consumer(name)
+        session = history.sessions[name]
+        if consumer.protocol not in ("amqp091", "amqp10", "stomp") or consumer.style != "consume":
+            continue
+        if any(it.is_partitioned for it in history.rules(consumer.queue)) or history.may_lose(consumer.queue, session.opened):
+            continue
+        changes = sorted([(it.time, 1) for it in deliveries] + [(it.settled, -1) for it in deliveries])
+        held = max(itertools.accumulate(change for _, change in changes), default=0)
+        if held > consumer.prefetch and not history.has_fault(session.opened, session.ended, session.node):
+            yield Violation("prefetch", f"{name} held {held} messages of {consumer.queue} with a prefetch of {consumer.prefetch}")
+
+
+def single_active_consumers(journeys: Journeys) -> Iterator[Violation]:
+    """The active consumer keeps its place until it leaves, or a higher priority replaces it in a quorum queue."""
+    history = journeys.history
+    for queue in history.plan.queues:
+        if not queue.arguments.get("x-single-active-consumer") or history.may_lose(queue.name, 0):
+            continue
+        sessions = [it for it in history.readers[queue.name] if history.by_session.get(it.id)]
+        if queue.type == "quorum" and any(history.consumer(it.id).priority for it in history.readers[queue.name]):
+            continue
+        for active, other in itertools.permutations(sessions, 2):
+            first = history.by_session[active.id][0].time
+            intruding = [it for it in history.by_session[other.id] if first < it.time < active.ended]
+            if intruding and not any(history.is_disturbed(it, it.opened, intruding[0].time) for it in (active, other)):
+                yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} while {active.id} was active")
+
+
+CHECKS = (duplicates, duplicate_keys, retries, pauses, prefetches, single_active_consumers)

@@ -1,0 +1,98 @@
+"""Indexes of a ledger, and what a client can know for certain despite faults."""
+
+import collections
+from typing import NamedTuple
+
+from tests.generated.ledger import NEVER, Delivery, Ledger, Operation, Session
+from tests.generated.oracle.rules import Rules
+from tests.generated.plan import Consumer, Plan, Queue, final_reader
+
+# A client gets no reply to an acknowledgement, and an old policy ends on each leader separately. Both count as done after this time.
+COMMIT_SECONDS = 3.0
+REMOVING = ("ack", "reject")
+
+
+class Violation(NamedTuple):
+    rule: str
+    text: str
+
+
+class History:
+    """A view of the ledger at one moment."""
+
+    def __init__(self, plan: Plan, ledger: Ledger) -> None:
+        self.plan = plan
+        self.ledger = ledger
+        # Clients may still be running, and a record refers only to older ones.
+        deliveries = sorted(ledger.deliveries, key=lambda it: it.time)
+        self.messages = {it.id: it for it in list(ledger.messages)}
+        self.sessions = {it.id: it for it in list(ledger.sessions)}
+        self.publishers = {it.name: it for it in plan.publishers}
+        self.consumers = {it.name: it for it in [*plan.consumers, *map(final_reader, plan.queues)]}
+        self.faults = [it for it in ledger.operations if it.nodes]
+        self.shovels = {it.source: it.target for it in plan.shovels}
+        self.readers: dict[str, list[Session]] = collections.defaultdict(list)
+        for session in self.sessions.values():
+            if session.client in self.consumers:
+                self.readers[self.consumers[session.client].queue].append(session)
+        self.by_session: dict[str, list[Delivery]] = collections.defaultdict(list)
+        self.by_queue: dict[str, dict[str, list[Delivery]]] = {queue.name: {} for queue in plan.queues}
+        for delivery in deliveries:
+            self.by_session[delivery.session].append(delivery)
+            self.by_queue[self.consumer(delivery.session).queue].setdefault(delivery.message, []).append(delivery)
+        self.versions = {queue.name: self.versions_of(queue) for queue in plan.queues}
+
+    def consumer(self, session: str) -> Consumer:
+        return self.consumers[self.sessions[session].client]
+
+    def operations(self, queue: str, *actions: str) -> list[Operation]:
+        return [it for it in self.ledger.operations if it.queue == queue and it.action in actions]
+
+    def versions_of(self, queue: Queue) -> list[tuple[Rules, float]]:
+        """The queue's rules, each with the time from which it certainly no longer applies."""
+        changes = self.operations(queue.name, "policy apply", "policy delete")
+        versions = []
+        for index, policy in enumerate([queue.policy, *(it.policy for it in changes)]):
+            replaced = next((self.horizon(it.end) for it in changes[index:] if it.succeeded), NEVER)
+            versions.append((Rules.of(queue, policy), replaced))
+        return versions
+
+    def rules(self, queue: str, since: float = -NEVER) -> list[Rules]:
+        """All rules that may have applied since that time."""
+        return [rules for rules, replaced in self.versions[queue] if replaced > since]
+
+    def has_fault(self, start: float, end: float = NEVER, node: str = "") -> bool:
+        """Whether any node, or the given one, was faulty at some time in the interval."""
+        return any(it.start <= end and it.end >= start and (not node or node in it.nodes) for it in self.faults)
+
+    def horizon(self, time: float) -> float:
+        """When a request of that time has been committed. A fault can delay that until the cluster has recovered."""
+        horizon = time + COMMIT_SECONDS
+        for fault in self.faults:
+            if fault.start <= horizon and fault.end >= time:
+                horizon = max(horizon, fault.end + COMMIT_SECONDS)
+        return horizon
+
+    def may_lose(self, queue: str, since: float) -> bool:
+        """Whether an unclean takeover may have undone what happened since that time."""
+        return self.has_fault(since) and any(it.allows_unclean_takeover for it in self.rules(queue))
+
+    def is_disturbed(self, session: Session, start: float, end: float) -> bool:
+        """Whether the broker may have taken the session's messages back without its knowledge."""
+        return self.has_fault(start, end, session.node) or (session.ending == "broken" and session.ended <= self.horizon(end))
+
+    def is_certain(self, delivery: Delivery) -> bool:
+        """Whether the delivery's verdict must have taken effect."""
+        if not delivery.verdict:
+            return False
+        session = self.sessions[delivery.session]
+        horizon = self.horizon(delivery.settled)
+        if session.ending != "closed" and session.ended <= horizon:
+            return False
+        # The delivery may have waited in the client since before a fault.
+        is_faulty = self.has_fault(delivery.time - COMMIT_SECONDS, horizon, session.node)
+        return not is_faulty and not self.may_lose(self.consumer(session.id).queue, delivery.time)
+
+    def dead_letter_targets(self, rules: Rules) -> list[str]:
+        address = (rules.get("dead-letter-exchange"), rules.get("dead-letter-routing-key"))
+        return next((route.queues for route in self.plan.routes if (route.exchange, route.key) == address), [])

@@ -1,0 +1,76 @@
+"""No message waits beside a consumer that has room for it."""
+
+from collections.abc import Iterator
+
+from tests.generated.ledger import NEVER, Delivery, Session
+from tests.generated.oracle.history import History, Violation
+from tests.generated.oracle.journeys import Journeys, Stay
+from tests.generated.plan import Queue
+
+# The longest wait that a busy machine, a retry delay or the backoff of a dead letter explains.
+MAX_WAIT_SECONDS = 20.0
+Interval = tuple[float, float]
+
+
+def without(interval: Interval, excluded: list[Interval]) -> Iterator[Interval]:
+    """The parts of an interval that remain, if they are long enough to matter."""
+    start, end = interval
+    for first, last in [*sorted(excluded), (end, end)]:
+        if min(first, end) - start >= MAX_WAIT_SECONDS:
+            yield start, min(first, end)
+        start = max(start, last)
+
+
+def holding(history: History, deliveries: list[Delivery]) -> list[Interval]:
+    return [(it.time, min(it.settled, history.sessions[it.session].ended)) for it in deliveries]
+
+
+def idle_times(history: History, queue: Queue, session: Session) -> Iterator[Interval]:
+    """The long intervals in which the consumer held nothing, and nothing entitled the queue to pass it over."""
+    rivals = [session]
+    if queue.arguments.get("x-single-active-consumer") or any(it.has_groups for it in history.rules(queue.name)):
+        # Another consumer, or a message that no selector accepts, can block this one.
+        rivals = history.readers[queue.name]
+        if any(history.consumer(it.id).colour for it in rivals):
+            return
+    excluded = [(it.start, it.end) for it in history.faults + history.operations(queue.name, "queues pause")]
+    for rival in rivals:
+        excluded += holding(history, history.by_session.get(rival.id, []))
+    if session.attached < session.ended:
+        yield from without((session.attached, min(session.ended, history.ledger.end)), excluded)
+
+
+def ready_times(history: History, queue: Queue, stay: Stay, session: Session, seen: float) -> Iterator[Interval]:
+    """The intervals in which the message was certainly available. Each ends with a delivery, which proves that it had not left."""
+    deliveries = history.by_queue[queue.name].get(stay.message.id, [])
+    since = min(stay.arrived_by, seen)
+    if queue.type == "stream":
+        own = [it.time for it in deliveries if it.session == session.id]
+        yield since, min(own) if own else max((it.time for it in deliveries), default=-NEVER)
+        return
+    for delivery in deliveries:
+        yield since, delivery.time
+        since = min(delivery.settled, history.sessions[delivery.session].ended)
+
+
+def waits(journeys: Journeys) -> Iterator[Violation]:
+    history = journeys.history
+    sightings = {(it.queue, it.message): it.time for it in reversed(history.ledger.sightings)}
+    for queue in history.plan.queues:
+        versions = history.rules(queue.name)
+        # A dead letter blocks its group until its target has it.
+        targets = {target for rules in versions for target in history.dead_letter_targets(rules)}
+        can_block = any(it.has_groups for it in versions) and any(it.rejects for target in targets for it in history.rules(target))
+        for session in history.readers[queue.name]:
+            colour = history.consumer(session.id).colour
+            for idle_from, idle_until in idle_times(history, queue, session):
+                for name, stay in journeys.stays[queue.name].items():
+                    if colour not in (None, stay.message.colour) or stay.repeats or (can_block and stay.message.group):
+                        continue
+                    intervals = ready_times(history, queue, stay, session, sightings.get((queue.name, name), NEVER))
+                    seconds = max((min(end, idle_until) - max(start, idle_from) for start, end in intervals), default=0)
+                    if seconds >= MAX_WAIT_SECONDS:
+                        yield Violation("waiting", f"{name} waited {seconds:.0f} s in {queue.name} beside the idle {session.id}")
+
+
+CHECKS = (waits,)

@@ -1,0 +1,202 @@
+"""Runs one plan on a cluster: the load with the operator's steps, a calm phase, and a census of what remains."""
+
+import dataclasses
+import time
+import urllib.parse
+from collections.abc import Callable, Sequence
+
+from tests.generated import settings, topology
+from tests.generated.actions import Operator
+from tests.generated.clients import PROTOCOLS, base
+from tests.generated.cluster import PlannedCluster
+from tests.generated.inspector import Failed, Inspector
+from tests.generated.ledger import Census, Ledger, Sighting
+from tests.generated.oracle import accounting, judge
+from tests.generated.oracle.history import History, Violation
+from tests.generated.oracle.journeys import Journeys
+from tests.generated.oracle.waiting import MAX_WAIT_SECONDS
+from tests.generated.plan import Plan, Queue, Table, final_reader
+from tests.generated.workers import ConsumingWorker, PublishingWorker, Worker
+from tests.support.cluster import eventually
+
+# A wait ends after this long without a delivery. The oracle then decides whether the manual permits the standstill.
+STANDSTILL_SECONDS = MAX_WAIT_SECONDS + 10
+# The time for publishes after the last step.
+TAIL_SECONDS = 1.5
+
+
+class Trial:
+    def __init__(self, plan: Plan, ledger: Ledger, cluster: PlannedCluster) -> None:
+        self.plan = plan
+        self.ledger = ledger
+        self.cluster = cluster
+        self.inspector = Inspector(plan, ledger, cluster)
+        self.operator = Operator(self.inspector)
+        self.lasting = [queue for queue in plan.queues if not queue.is_temporary]
+        self.publishers = [PublishingWorker(plan, ledger, cluster.ports, it) for it in plan.publishers]
+        self.consumers = [ConsumingWorker(plan, ledger, cluster.ports, it) for it in plan.consumers]
+        self.final_readers = [ConsumingWorker(plan, ledger, cluster.ports, final_reader(it)) for it in self.lasting]
+
+    def run(self) -> list[Violation]:
+        try:
+            self.set_up()
+            self.load()
+            self.calm_down()
+            self.take_census()
+        except Failed as error:
+            return [*self.inspector.violations, Violation("stuck", str(error))]
+        finally:
+            for worker in [*self.publishers, *self.consumers, *self.final_readers]:
+                worker.stopping.set()
+        return self.inspector.violations + judge(self.plan, self.ledger)
+
+    def set_up(self) -> None:
+        file = self.cluster.data / "plan.toml"
+        file.write_text(topology.policy_file(self.plan))
+        self.inspector.await_truth("at the start")
+        if self.inspector.command("policy", "apply", str(file)).returncode:
+            raise Failed("the policies were refused")
+        topology.declare(self.plan, self.inspector.any_node())
+        for consumer in self.plan.consumers:
+            if self.plan.queue(consumer.queue).topic:
+                # The first subscription creates the queue.
+                receiver = PROTOCOLS[consumer.protocol].Receiver(self.cluster.ports["node-1"], self.plan, consumer)
+                receiver.attach()
+                receiver.close()
+        for shovel in self.plan.shovels:
+            if not shovel.is_policy:
+                self.operator.add_shovel(shovel.source)
+        self.inspector.truth.queues = {it.name for it in self.lasting} | {f"idle-{number}" for number in range(self.plan.idle_queues)}
+        self.operator.await_truth("after the declarations")
+
+    def load(self) -> None:
+        for worker in [*self.consumers, *self.publishers]:
+            worker.start()
+        for step in self.plan.steps:
+            self.operator.perform(step)
+        time.sleep(TAIL_SECONDS)
+        self.explain_queues()
+        self.stop(self.publishers)
+        # A link to a temporary queue is refused until its consumer has declared it.
+        silent = [it for it in self.publishers if not it.count and not self.plan.queue(it.publisher.route.queues[0]).is_temporary]
+        if errors := [f"{it.name}: {it.error}" for it in silent]:
+            raise Failed(f"these publishers could never connect: {errors}")
+
+    def explain_queues(self) -> None:
+        for queue in self.lasting:
+            self.inspector.explain(queue)
+
+    def stop(self, workers: Sequence[Worker]) -> None:
+        for worker in workers:
+            worker.stopping.set()
+        for worker in workers:
+            worker.join(2 * base.TIMEOUT)
+            if worker.is_alive():
+                raise Failed(f"{worker.name} is blocked")
+
+    def await_attached(self, workers: list[ConsumingWorker]) -> None:
+        try:
+            eventually("attached", lambda: all(it.is_attached for it in workers), base.TIMEOUT)
+        except TimeoutError:
+            raise Failed(f"consumers cannot attach: {[(it.name, it.error) for it in workers if not it.is_attached]}") from None
+
+    def await_progress(self, is_done: Callable[[], bool], workers: list[ConsumingWorker]) -> bool:
+        """Waits for a condition for as long as these consumers receive messages, and returns whether it holds."""
+        started = time.monotonic()
+        while not is_done():
+            self.cluster.check()
+            if time.monotonic() > max([started, *(it.last_delivery for it in workers)]) + STANDSTILL_SECONDS:
+                return False
+            time.sleep(0.3)
+        return True
+
+    def row(self, queue: Queue) -> Table:
+        """The queue's description, once its leader responds."""
+
+        def look() -> Table | None:
+            row = self.inspector.any_node().get(topology.queue_path(queue.name))
+            return row if row["state"] == "running" else None
+
+        return eventually(f"running: {queue.name}", look)
+
+    def browse(self, queue: Queue, colour: str | None) -> list[Table]:
+        """The oldest matching message, which is recorded if it is ready."""
+        query = urllib.parse.urlencode({"count": 1, "truncate": 40} | ({"selector": settings.selector(colour)} if colour else {}))
+        page = eventually(f"browsed: {queue.name}", lambda: self.inspector.any_node().get(f"{topology.queue_path(queue.name)}/messages?{query}"))
+        for message in page["messages"]:
+            if message["state"] == "ready":
+                self.ledger.sightings.append(Sighting(queue.name, base.name_in(message["payload"].encode()), time.monotonic()))
+        return page["messages"]
+
+    def has_caught_up(self, worker: ConsumingWorker, history: History) -> bool:
+        """Whether the queue has nothing left that it must give to this consumer."""
+        queue = worker.queue
+        colour = worker.consumer.colour
+        rules = history.rules(queue.name)
+        if queue.type == "stream":
+            removes = any(it.max_age or it.drops_head or it.get("cleanup-policy") for it in rules) or history.may_lose(queue.name, 0)
+            read = {it.message for it in history.by_session.get(worker.session.id, [])}
+            return removes or all(it.id in read for it in history.messages.values() if it.outcome == "confirmed" and colour in (None, it.colour)
+                                  and queue.name in history.publishers[it.publisher].route.queues)
+        has_selectors = any(it.colour for it in self.plan.consumers if it.queue == queue.name)
+        if has_selectors and any(it.has_groups or it.get("single-active-consumer") for it in rules):
+            return True
+        if queue.is_temporary:
+            return not self.row(queue)["messages"]
+        return not self.browse(queue, colour)
+
+    def calm_down(self) -> None:
+        """Consumers acknowledge everything, until no message is left for them."""
+        self.ledger.calm_from = time.monotonic()
+        self.await_attached(self.consumers)
+
+        def is_done() -> bool:
+            history = History(self.plan, self.ledger)
+            # Each queue is examined, because the oracle needs its sightings.
+            return all([self.has_caught_up(it, history) for it in self.consumers])  # noqa: C419
+
+        has_caught_up = self.await_progress(is_done, self.consumers)
+        for queue in self.plan.queues:
+            # No final reader can prove that a temporary queue's messages were available.
+            if not has_caught_up and queue.is_temporary and (row := self.row(queue))["messages_ready"] and not row["messages_deferred"]:
+                self.inspector.violations.append(Violation("waiting", f"{queue.name} keeps ready messages beside its idle consumer"))
+        self.stop(self.consumers)
+        self.inspector.truth.deleted = {it.name for it in self.plan.queues if it.lifetime in ("exclusive", "auto-delete")}
+        self.operator.await_truth("after the consumers have left")
+
+    def take_census(self) -> None:
+        """Records the counts, empties the queues, and records their exits."""
+        shovelled = {it.source for it in self.plan.shovels}
+        for queue in self.lasting:
+            if queue.name not in shovelled and not self.await_progress(lambda: not self.row(queue)["messages_unacknowledged"], []):
+                self.inspector.violations.append(Violation("count", f"{queue.name} has unacknowledged messages, but no consumer"))
+        censuses = [Census(queue.name, self.row(queue)["messages_ready"]) for queue in self.lasting]
+        self.explain_queues()
+        for worker in self.final_readers:
+            worker.start()
+        self.await_attached(self.final_readers)
+        self.await_progress(self.is_empty, self.final_readers)
+        for queue, census in zip(self.lasting, censuses, strict=True):
+            row = self.row(queue)
+            census.removed = row.get("messages_removed", {})
+            if queue.type != "stream" and row["messages"]:
+                self.inspector.violations.append(Violation("count", f"{queue.name} reports {row['messages']} messages, and delivers none"))
+        self.ledger.censuses = censuses
+        self.ledger.end = time.monotonic()
+        self.stop(self.final_readers)
+        self.operator.await_truth("at the end")
+        self.inspector.command("queues", "verify")
+
+    def is_empty(self) -> bool:
+        """Whether the queues and the delayed exchanges are empty, and the shovels and readers of streams have caught up."""
+        before = len(self.ledger.deliveries)
+        node = self.inspector.any_node()
+        for route in self.plan.routes:
+            if route.kind == "x-delayed-message" and node.get(f"/api/exchanges/%2F/{route.exchange}/scheduled")["messages"]:
+                return False
+        for queue in self.lasting:
+            row = self.row(queue)
+            if queue.type != "stream" and (row["messages"] or row["messages_deferred"]):
+                return False
+        journeys = Journeys(History(self.plan, dataclasses.replace(self.ledger, end=time.monotonic())))
+        return before == len(self.ledger.deliveries) and not any(accounting.losses(journeys))

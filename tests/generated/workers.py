@@ -1,0 +1,190 @@
+"""The threads that act out the habits of a plan's publishers and consumers, and write the ledger."""
+
+import abc
+import contextlib
+import itertools
+import threading
+import time
+from collections.abc import Iterator
+from random import Random
+
+from tests.generated import settings
+from tests.generated.clients import PROTOCOLS, base
+from tests.generated.ledger import NEVER, Delivery, Ledger, Message, Session
+from tests.generated.plan import Consumer, Plan, Publisher
+
+Ports = dict[str, dict[str, int]]
+# How long a consumer waits for a delivery before it settles an incomplete batch.
+IDLE_SECONDS = 0.1
+RETRY_SECONDS = 0.3
+# The values of each optional attribute of a message.
+ATTRIBUTE_VALUES = {
+    "colour": [None, *settings.COLOURS],
+    "group": [None, *(f"g{number}" for number in range(6))],
+    "key": [None] * 20 + [f"k{number}" for number in range(20)],
+    "priority": [None, 0, 1, 4, 5, 9],
+    "ttl_ms": [None] * 6 + [0, 30, 1500, settings.HOUR_MS],
+    "delay_ms": [None, 10, 400, 2500],
+}
+
+
+class Worker(threading.Thread, abc.ABC):
+    """A client that opens one session after another until it is stopped."""
+
+    def __init__(self, plan: Plan, ledger: Ledger, ports: Ports, client: Publisher | Consumer) -> None:
+        super().__init__(name=client.name, daemon=True)
+        self.plan = plan
+        self.ledger = ledger
+        self.ports = ports
+        self.random = Random(f"{plan.seed} {client.name}")
+        self.stopping = threading.Event()
+        self.nodes = itertools.islice(itertools.cycle(plan.machines.names), client.node, None)
+        self.numbers = itertools.count()
+        self.session: Session | None = None
+        # Why the last attempt to connect has failed.
+        self.error = ""
+
+    def run(self) -> None:
+        while not self.stopping.is_set():
+            try:
+                self.connect(next(self.nodes))
+            except Exception as error:
+                self.error = repr(error)
+                self.stopping.wait(RETRY_SECONDS)
+
+    @contextlib.contextmanager
+    def recorded(self, node: str, connection: base.Sender | base.Receiver) -> Iterator[Session]:
+        """Records a session. Each library has its own exceptions, so any of them counts as its end by the broker."""
+        self.session = session = Session(f"{self.name}/{next(self.numbers)}", self.name, node, time.monotonic())
+        self.ledger.sessions.append(session)
+        try:
+            yield session
+        except Exception as error:
+            session.ending = "broken"
+            session.error = repr(error)
+            raise
+        finally:
+            session.ended = min(session.ended, time.monotonic())
+            connection.drop()
+
+    @abc.abstractmethod
+    def connect(self, node: str) -> None:
+        """Runs one session."""
+
+
+class PublishingWorker(Worker):
+    def __init__(self, plan: Plan, ledger: Ledger, ports: Ports, publisher: Publisher) -> None:
+        super().__init__(plan, ledger, ports, publisher)
+        self.publisher = publisher
+        self.count = 0
+        self.batch: list[Message] = []
+
+    def draw_message(self, session: Session) -> Message:
+        self.count += 1
+        attributes = {name: self.random.choice(ATTRIBUTE_VALUES[name]) for name in self.publisher.attributes}
+        message = Message(f"{self.name}-{self.count}", self.name, session.id, self.count, time.monotonic(),
+                          self.random.choice(self.publisher.sizes), **attributes)
+        self.ledger.messages.append(message)
+        return message
+
+    def next_batch(self, session: Session) -> list[Message]:
+        unanswered = [it for it in self.batch if it.answered == NEVER]
+        if self.publisher.style != "resend" or not unanswered:
+            return [self.draw_message(session) for _ in range(self.publisher.batch)]
+        for message in unanswered:
+            message.is_resent = True
+        return unanswered
+
+    def connect(self, node: str) -> None:
+        publisher = self.publisher
+        sender = PROTOCOLS[publisher.protocol].Sender(self.ports[node], publisher)
+        with self.recorded(node, sender) as session:
+            session.attached = time.monotonic()
+            while not self.stopping.is_set() and time.monotonic() < session.attached + (publisher.reconnect_after or NEVER):
+                self.batch = self.next_batch(session)
+                sender.send(self.batch, commits=self.random.random() < 0.8)
+                if self.count >= publisher.max_messages:
+                    self.stopping.set()
+                self.stopping.wait(publisher.pause)
+            session.ending = "dropped"
+
+
+class ConsumingWorker(Worker):
+    def __init__(self, plan: Plan, ledger: Ledger, ports: Ports, consumer: Consumer) -> None:
+        super().__init__(plan, ledger, ports, consumer)
+        self.consumer = consumer
+        self.queue = plan.queue(consumer.queue)
+        if self.queue.is_temporary:
+            # The queue lives on the node that declared it.
+            self.nodes = itertools.repeat(next(self.nodes))
+        self.last_delivery = -NEVER
+        # The size of each message, as the publishers have recorded it.
+        self.sizes: dict[str, int] = {}
+
+    @property
+    def is_calm(self) -> bool:
+        return time.monotonic() >= self.ledger.calm_from
+
+    @property
+    def is_attached(self) -> bool:
+        """Whether it has a session that it will keep."""
+        return bool(self.session and self.session.attached < self.session.ended == NEVER)
+
+    def run(self) -> None:
+        start = time.monotonic() + self.consumer.starts_after
+        while time.monotonic() < start and not self.is_calm and not self.stopping.wait(IDLE_SECONDS):
+            pass
+        super().run()
+
+    def record(self, session: Session, incoming: base.Incoming) -> Delivery:
+        self.last_delivery = time.monotonic()
+        name = base.name_in(incoming.body)
+        self.sizes |= {it.id: it.size for it in self.ledger.messages[len(self.sizes):]}
+        is_intact = incoming.body == base.body_of(name, self.sizes.get(name, 0))
+        delivery = Delivery(name, session.id, self.last_delivery, incoming.redelivered, is_intact)
+        if self.consumer.style == "no-ack":
+            delivery.verdict = "ack"
+            delivery.settled = delivery.time
+        self.ledger.deliveries.append(delivery)
+        return delivery
+
+    def settle(self, receiver: base.Receiver, held: list[tuple[base.Incoming, Delivery]]) -> None:
+        weights = {"ack": 1} if self.is_calm else self.consumer.verdicts
+        if not self.is_calm:
+            time.sleep(self.consumer.work_time)
+        for incoming, delivery in held:
+            delivery.settled = time.monotonic()
+            delivery.verdict = self.random.choices(list(weights), list(weights.values()))[0]
+            receiver.settle(incoming, delivery.verdict)
+        held.clear()
+
+    def consume(self, receiver: base.Receiver, session: Session) -> None:
+        """Returns when it is time to leave, possibly with unsettled messages."""
+        held: list[tuple[base.Incoming, Delivery]] = []
+        leaves_at = session.attached + (self.consumer.reconnect_after or NEVER)
+        while not self.stopping.is_set() and (self.is_calm or time.monotonic() < leaves_at):
+            incoming = receiver.receive(IDLE_SECONDS)
+            if incoming:
+                delivery = self.record(session, incoming)
+                if not delivery.verdict:
+                    held.append((incoming, delivery))
+            if held and (not incoming or len(held) >= self.consumer.batch):
+                self.settle(receiver, held)
+
+    def connect(self, node: str) -> None:
+        receiver = PROTOCOLS[self.consumer.protocol].Receiver(self.ports[node], self.plan, self.consumer)
+        with self.recorded(node, receiver) as session:
+            receiver.attach()
+            session.attached = time.monotonic()
+            self.consume(receiver, session)
+            if self.consumer.drops_connection and not self.is_calm:
+                session.ending = "dropped"
+                return
+            if self.consumer.style == "no-ack":
+                receiver.flush()
+                while incoming := receiver.receive(0):
+                    self.record(session, incoming)
+            # The broker may give the unsettled messages to others from here on.
+            session.ended = time.monotonic()
+            receiver.close()
+            session.ending = "closed"
