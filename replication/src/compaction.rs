@@ -12,7 +12,8 @@
 //! published bytes.
 //!
 //! A log can also grow by entries that never had messages, such as stored offsets and returns. A pass scans such a part
-//! regardless of its bytes, so that its entries are merged (`merging`).
+//! regardless of its bytes, so that its entries are merged (`merging`). After a start, and after merging was suspended, a
+//! *rescan* looks for such entries in the whole log.
 
 use std::ops::RangeInclusive;
 
@@ -46,6 +47,8 @@ pub(crate) struct Compaction {
     recheck_below: Option<u64>,
     /// The state after which the log has not been checked for sparse parts.
     checked: Extent,
+    /// Whether a rescan has begun, or was found unnecessary, since merging was last suspended.
+    is_rescanned: bool,
     pub(crate) empty_run: Option<Box<EmptyRun>>,
 }
 
@@ -180,7 +183,56 @@ impl ReplicaState {
     pub(crate) fn maybe_start_compaction(&mut self, limit: Index) {
         let min_bytes = self.settings.compaction_bytes;
         self.compaction.maybe_start_pass(&self.log, &self.queue_state, self.disk.issued(), min_bytes, limit);
+        self.note_suspended_merging();
+        self.maybe_start_rescan(limit);
         self.maybe_start_sparse_pass(limit);
+    }
+
+    /// Schedules a rescan if entries cannot be merged at present.
+    pub(crate) fn note_suspended_merging(&mut self) {
+        self.compaction.is_rescanned &= !self.is_merging_suspended();
+    }
+
+    /// Whether a checkpoint would start a rescan.
+    pub(crate) fn is_rescan_due(&self) -> bool {
+        !self.compaction.is_rescanned && self.is_log_sparse() && !self.compaction.is_busy() && self.may_merge()
+    }
+
+    /// Whether the log spans far more entries than its live messages need. They may or may not be merged already. Key
+    /// compaction scans the whole log itself.
+    fn is_log_sparse(&self) -> bool {
+        let live = self.queue_state.live();
+        let entries = self.queue_state.applied().index.0.saturating_sub(self.log.local_base().0);
+        let min_entries = self.min_sparse_entries().max(self.sparse_entries_for(live.len()));
+        entries >= min_entries && !live.is_empty() && live.fragments() <= MAX_FRAGMENTS && !self.compacts_keys
+    }
+
+    /// The fewest entries that justify a pass, if they have no messages.
+    fn min_sparse_entries(&self) -> u64 {
+        self.settings.merge_entries.max(self.settings.checkpoint_entries / SPARSE_PART_DIVISOR)
+    }
+
+    /// The entries from which a part of the log with this many messages is sparse. With twice the minimum per message,
+    /// at least half of the entries are in runs that are long enough.
+    fn sparse_entries_for(&self, messages: u64) -> u64 {
+        messages.saturating_mul(2 * self.settings.merge_entries)
+    }
+
+    fn maybe_start_rescan(&mut self, limit: Index) {
+        if self.compaction.is_rescanned || self.compaction.is_busy() || !self.may_merge() {
+            return;
+        }
+        self.compaction.is_rescanned = true;
+        let entries = self.log.local_base().next()..=self.queue_state.applied().index.min(limit);
+        if self.is_log_sparse() && !entries.is_empty() {
+            self.start_sparse_pass(entries);
+        }
+    }
+
+    fn start_sparse_pass(&mut self, entries: RangeInclusive<Index>) {
+        self.compaction.checked = Extent { applied: *entries.end(), ..Extent::of(&self.queue_state) };
+        let pass = Pass::new(self.disk.issued(), entries, self.queue_state.next_offset(), self.queue_state.live());
+        self.compaction.pass = Some(Pass { is_sparse: true, ..pass });
     }
 
     /// Starts a pass over the newest entries if few of them have messages, and the oldest message has not changed meanwhile.
@@ -191,20 +243,16 @@ impl ReplicaState {
         let entries = now.applied.0.saturating_sub(before.applied.0);
         let offsets = now.next_offset.0.saturating_sub(before.next_offset.0);
         let is_pinned = now.oldest.is_some() && now.oldest == before.oldest;
-        // With twice the minimum per message, at least half of the entries are in runs that are long enough.
-        let is_sparse = entries >= offsets.saturating_mul(2 * self.settings.merge_entries);
+        let is_sparse = entries >= self.sparse_entries_for(offsets);
         if !is_pinned || !is_sparse {
             self.compaction.checked = now;
             return;
         }
         let last = now.applied.min(limit);
-        let min_entries = self.settings.merge_entries.max(self.settings.checkpoint_entries / SPARSE_PART_DIVISOR);
-        let is_long = last.0.saturating_sub(before.applied.0) >= min_entries;
+        let is_long = last.0.saturating_sub(before.applied.0) >= self.min_sparse_entries();
         let live = self.queue_state.live();
         if is_long && !self.compaction.is_busy() && live.fragments() <= MAX_FRAGMENTS && self.may_merge() {
-            let pass = Pass::new(self.disk.issued(), before.applied.next()..=last, now.next_offset, live);
-            self.compaction.pass = Some(Pass { is_sparse: true, ..pass });
-            self.compaction.checked = Extent { applied: last, ..now };
+            self.start_sparse_pass(before.applied.next()..=last);
         }
     }
 

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_message::Part;
 
 use crate::checkpoint;
 use crate::compaction::Compaction;
@@ -21,7 +22,7 @@ use crate::log::Log;
 use crate::message::MirrorMessage;
 use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
-use crate::record::{self, Entry};
+use crate::record::{self, Edit, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
 use crate::types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
@@ -188,11 +189,22 @@ impl ReplicaState {
     pub(crate) fn answer_fetch(&mut self, reader: NodeId, first: Index, entries: &[Bytes], out: &mut Vec<Action>) {
         let Some((_, last)) = self.damaged.wanted.get(&reader).filter(|(wanted, _)| *wanted == first) else { return };
         let limit = usize::try_from(last.next().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
-        let entries: Vec<Bytes> = entries.iter().take(limit).cloned().collect();
+        let entries: Vec<Bytes> = entries.iter().take(limit).map(|entry| self.without_aborted(entry)).collect();
         self.damaged.wanted.remove(&reader);
         if !entries.is_empty() {
             out.push(Action::Send { to: reader, message: MirrorMessage::Fetched { entries } });
         }
+    }
+
+    /// Removes the aborted data from a verified entry of a compacted stream (§4.14 †). The peer's compaction may be ahead
+    /// of this replica's, and the peer then no longer knows that the data was aborted.
+    fn without_aborted(&self, entry: &Bytes) -> Bytes {
+        let Some(notes) = self.queue_state.notes().filter(|_| self.compacts_keys) else { return entry.clone() };
+        let edited = record::edit(entry, |offset, message| {
+            let is_data = message.envelope.transaction().is_some_and(|it| it.part == Part::Data);
+            if is_data && notes.is_aborted(offset, message) { Edit::Remove } else { Edit::Keep }
+        });
+        edited.ok().flatten().unwrap_or_else(|| entry.clone())
     }
 
     /// Replaces damaged entries with those that a peer has sent. A merged entry does not show the offsets of a single

@@ -76,11 +76,16 @@ impl ReplicaState {
 
     /// Whether entries may be merged now.
     pub(crate) fn may_merge(&self) -> bool {
+        !self.is_merging_suspended() && self.may_checkpoint()
+    }
+
+    /// Whether merging waits for an upgrade, a repair or another replica.
+    pub(crate) fn is_merging_suspended(&self) -> bool {
         let is_intact = self.damaged.first().is_none() && !self.damaged.is_lost();
         let is_replicated = self.is_fully_replicated();
         #[cfg(test)]
         let is_replicated = is_replicated || self.merges_regardless_of_replicas;
-        self.allows_merging && is_intact && self.may_checkpoint() && is_replicated
+        !(self.allows_merging && is_intact && is_replicated)
     }
 
     /// Writes the outcome of one read of a pass, and returns whether that changes the log. The entries are consecutive,
@@ -113,7 +118,10 @@ impl ReplicaState {
             true => replicated.min(self.queue_state.applied().index).min(self.archive_limit()),
             false => Index(0),
         };
+        self.note_suspended_merging();
         let min_entries = self.settings.merge_entries;
+        // The first change that the archive lacks must keep its time, for restores to earlier times (§7.2).
+        let archive_end = self.queue_state.archive().map(|archive| archive.end);
         let mut changes = Changes::default();
         let mut run = self.compaction.empty_run.take().filter(|run| run.summary.last.index <= merge_limit);
         for Examined { stored, compacted } in entries {
@@ -124,7 +132,8 @@ impl ReplicaState {
             }
             let current = compacted.as_ref().unwrap_or(&stored);
             let empty = (index <= merge_limit).then(|| mergeable(current)).flatten();
-            let extended = run.as_ref().zip(empty.as_ref()).and_then(|(run, entry)| run.summary.extended(entry));
+            let open_run = run.as_ref().filter(|run| Some(run.summary.last.index) != archive_end);
+            let extended = open_run.zip(empty.as_ref()).and_then(|(run, entry)| run.summary.extended(entry));
             if let Some(mut ended) = run.take_if(|_| extended.is_none()) {
                 changes.merge(&mut ended, min_entries);
             }

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_message::{Annotation, MessageState, MovedBack};
+use warren_message::{Annotation, Message, MessageState, MovedBack};
 
 use crate::archive::{self, Archive};
 use crate::counters::Counters;
@@ -60,7 +60,7 @@ pub enum Note {
     },
     /// Replaces the previous recipients.
     Recipients(Recipients),
-    /// A transaction was aborted (§4.12). The note ends when the marker is settled.
+    /// A transaction was aborted (§4.12). The note ends when the marker is settled, or expires (§4.14).
     Aborted {
         /// The producer's number.
         producer: u64,
@@ -254,7 +254,19 @@ impl Notes {
         Some(*first).filter(|first| *first <= offset)
     }
 
-    /// The number of aborted transactions whose markers are live.
+    /// Whether the message is data or the marker of an aborted transaction.
+    #[must_use]
+    pub fn is_aborted(&self, offset: Offset, message: &Message) -> bool {
+        message.envelope.transaction().is_some_and(|it| self.aborted_from(it.producer, offset).is_some())
+    }
+
+    /// The offset of the oldest marker of an aborted transaction.
+    #[must_use]
+    pub fn first_abort_marker(&self) -> Option<Offset> {
+        self.queue.abort_markers.keys().next().copied().map(Offset)
+    }
+
+    /// The number of aborted transactions whose markers are live, and have not expired.
     #[must_use]
     pub fn aborted_transactions(&self) -> usize {
         self.queue.aborted.len()
@@ -413,11 +425,16 @@ impl Notes {
     /// Removes all notes on settled messages.
     pub(crate) fn settled(&mut self, offsets: Range<u64>) {
         if !self.queue.aborted.is_empty() {
-            for (marker, producer) in self.queue.abort_markers.extract_if(offsets.clone(), |_, _| true) {
-                self.queue.aborted.remove(&(producer, Offset(marker)));
-            }
+            self.forget_aborted(offsets.clone());
         }
         self.forget(offsets);
+    }
+
+    /// Removes the notes of the aborted transactions whose markers are in this range.
+    pub(crate) fn forget_aborted(&mut self, markers: Range<u64>) {
+        for (marker, producer) in self.queue.abort_markers.extract_if(markers, |_, _| true) {
+            self.queue.aborted.remove(&(producer, Offset(marker)));
+        }
     }
 
     /// Removes the notes that make up the states of these messages.

@@ -1,5 +1,6 @@
 //! The state of a queue, derived from its committed log: live offsets, delivery counts, watermark,
-//! sessions, reservations and notes. It never contains anything uncommitted (§5.2).
+//! sessions, reservations and notes. It never contains anything uncommitted (§5.2). Replicas with the same log
+//! differ only in the aborted transactions that their key compaction has removed (§4.14).
 
 use std::collections::BTreeMap;
 
@@ -132,6 +133,12 @@ impl QueueState {
     /// Moves the applied position without changing the state, which already includes the entry there (§7.3).
     pub(crate) fn pass(&mut self, position: Position) {
         self.applied = position;
+    }
+
+    /// See [`crate::Replica::forget_aborted`].
+    pub(crate) fn forget_aborted(&mut self, below: Offset) {
+        self.notes.iter_mut().for_each(|notes| notes.forget_aborted(0..below.0));
+        self.notes.take_if(|notes| notes.is_empty());
     }
 
     /// Roughly the encoded size in bytes of the parts that grow with a backlog.

@@ -122,6 +122,12 @@ impl Replica {
         self.state.finish_rewriting(now, pass, out);
     }
 
+    /// Forgets the aborted transactions whose markers precede this offset (§4.14 †). The store must already have the writes
+    /// that remove their data from this replica's log, because that data would otherwise count as committed.
+    pub fn forget_aborted(&mut self, below: Offset) {
+        self.state.queue_state.forget_aborted(below);
+    }
+
     /// The last entry that no other replica is known to lack. Only a leader knows how far the trailing replicas are.
     fn replicated(&self) -> Index {
         match &self.role {
@@ -155,6 +161,11 @@ impl Replica {
     /// Sets whether the queue is a stream.
     pub fn set_stream(&mut self, is_stream: bool) {
         self.state.is_stream = is_stream;
+    }
+
+    /// Sets whether the stream has key compaction (§4.14).
+    pub fn set_key_compaction(&mut self, compacts_keys: bool) {
+        self.state.compacts_keys = compacts_keys;
     }
 
     /// Sets the mirrors that a leader must not add to the in-sync set, because their nodes are impaired, and the number of

@@ -45,8 +45,12 @@ pub(crate) struct ReplicaState {
     pub(crate) wall: u64,
     /// Whether the queue is a stream, whose compacted entries may lack tombstones (§4.14).
     pub(crate) is_stream: bool,
+    /// Whether the stream's rules ask for key compaction (§4.14).
+    pub(crate) compacts_keys: bool,
     /// Whether entries must stay unchanged until they are archived (§7.2).
     pub(crate) is_archiving: bool,
+    /// See [`crate::Replica::archive_pauses`].
+    pub(crate) archive_pauses: u32,
     /// See [`crate::Replica::set_bypass`].
     pub(crate) avoided: Box<[Process]>,
     pub(crate) bypass_floor: u32,
@@ -94,7 +98,9 @@ impl ReplicaState {
             merges_regardless_of_replicas: false,
             wall: 0,
             is_stream: false,
+            compacts_keys: false,
             is_archiving: recovery.queue_state.archive().is_some(),
+            archive_pauses: 0,
             avoided: Box::default(),
             bypass_floor: 0,
             allowance: 0,
@@ -142,8 +148,7 @@ impl ReplicaState {
     /// replicas keep tombstones for members of the sets, and a copy that began under this leader has no older records.
     pub(crate) fn may_miss_tombstones(&self, entries: &[Bytes], commit: Index) -> bool {
         let is_missed = |entry: &Bytes| {
-            record::is_compacted(entry).unwrap_or(false)
-                && record::offsets(entry).is_ok_and(|offsets| !offsets.is_empty())
+            record::lacks_messages(entry)
                 && record::position(entry).is_ok_and(|at| at.index <= commit && !self.log.holds(at))
         };
         self.is_stream && self.copying_since != Some(self.known) && self.is_outside() && entries.iter().any(is_missed)
@@ -349,6 +354,7 @@ impl ReplicaState {
             || self.log.grown_entries / scale >= self.settings.checkpoint_entries
             || self.has_short_log_doubled()
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
+            || self.is_rescan_due()
             || self.offload_due(release_limit).is_some()
             || self.releases_damage();
         if due && self.may_checkpoint() {
@@ -428,6 +434,7 @@ impl ReplicaState {
     pub(crate) fn is_compacting(&self) -> bool {
         self.compaction.is_busy()
             || self.compaction.is_due(&self.log, &self.queue_state, self.settings.compaction_bytes)
+            || self.is_rescan_due()
     }
 
     /// Bounds the memory for unapplied entries. Old ones are read back when needed.

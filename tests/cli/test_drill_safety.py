@@ -98,9 +98,10 @@ class Applications(OnCluster):
         channel.basic_consume("no-ack", print, auto_ack=True)
         for name, age in (("short-stream", "1h"), ("long-stream", "7D")):
             channel.queue_declare(name, durable=True, arguments={"x-queue-type": "stream", "x-max-age": age})
-        channel.queue_declare("message-ttl", durable=True)
-        channel.basic_publish("", "message-ttl", b"", pika.BasicProperties(expiration="1"))
-        eventually("expired", lambda: self.node.running_queue("message-ttl")["messages_removed"].get("expired"))
+        for name, expiration in (("message-ttl", "600000"), ("long-message-ttl", "600000000")):
+            channel.queue_declare(name, durable=True)
+            channel.basic_publish("", name, b"", pika.BasicProperties(expiration=expiration))
+            eventually("consumed", lambda name=name: channel.basic_get(name, auto_ack=True)[0])
         reasons = {
             "async": "asynchronous", "single": "no mirror", "memory": "only in memory", "unclean": "out-of-sync", "bounded": "its limits",
             "no-ack": "without acknowledgements", "expiring": "expire", "transient": "not durable", "exclusive": "its connection",

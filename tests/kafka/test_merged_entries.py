@@ -31,19 +31,26 @@ def await_small_logs(node: Node) -> None:
 
 
 class MergedEntries(unittest.TestCase):
+    def declare(self, cluster: KafkaCluster) -> None:
+        cluster.create("state", config={"cleanup.policy": "compact", "delete.retention.ms": "1", "max.compaction.lag.ms": "1"})
+        cluster.nodes[0].declare("poison", {"x-queue-type": "quorum", "x-delivery-limit": 10 * RETURNS})
+        cluster.leader_of("poison")
+
     def fill(self, cluster: KafkaCluster) -> None:
         node = cluster.nodes[0]
-        cluster.create("state", config={"cleanup.policy": "compact", "delete.retention.ms": "1", "max.compaction.lag.ms": "1"})
         cluster.produce("state", [{"key": "permanent", "value": "first"}])
         producer = Producer(cluster.config({"transactional.id": "changelog", "linger.ms": 0}))
         producer.init_transactions(TIMEOUT)
         for number in range(TRANSACTIONS):
             producer.begin_transaction()
-            producer.produce("state", key="changing", value=str(number))
-            producer.commit_transaction(TIMEOUT)
+            if number % 3 == 0:
+                producer.produce("state", key="permanent", value="aborted")
+                producer.flush(TIMEOUT)
+                producer.abort_transaction(TIMEOUT)
+            else:
+                producer.produce("state", key="changing", value=str(number))
+                producer.commit_transaction(TIMEOUT)
 
-        node.declare("poison", {"x-queue-type": "quorum", "x-delivery-limit": 10 * RETURNS})
-        cluster.leader_of("poison")
         node.publish("", "poison", [b"poison"], confirm=True)
         with node.channel() as channel:
             for _, (delivery, _, _) in zip(range(RETURNS), channel.consume("poison", inactivity_timeout=TIMEOUT)):
@@ -65,6 +72,7 @@ class MergedEntries(unittest.TestCase):
         directory = self.enterContext(tempfile.TemporaryDirectory(prefix="warren-merged-"))
         bucket = [f'archive.url="file://{directory}"', "archive.interval=1s"]
         with KafkaCluster(LONG_LEASE, "replication.checkpoint=8KiB", *bucket) as cluster:
+            self.declare(cluster)
             self.fill(cluster)
             await_small_logs(cluster.nodes[0])
             self.assert_complete(cluster)
@@ -93,3 +101,13 @@ class MergedEntries(unittest.TestCase):
             with self.subTest(restore[0]), KafkaCluster(LONG_LEASE, *bucket, nodes=1) as cluster:
                 cluster.nodes[0].warren("restore", *restore)
                 self.assert_complete(cluster)
+
+    def test_the_entries_of_an_outage_are_merged_when_the_replica_has_returned(self) -> None:
+        with KafkaCluster(LONG_LEASE, "replication.checkpoint=8KiB") as cluster:
+            self.declare(cluster)
+            cluster.nodes[2].kill()
+            self.fill(cluster)
+            cluster.up()
+            await_redundant(cluster.nodes[2])
+            await_small_logs(cluster.nodes[0])
+            self.assert_complete(cluster)

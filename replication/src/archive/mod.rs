@@ -124,8 +124,8 @@ pub enum Change {
     Expire(ArchivedCheckpoint),
     /// The objects of the expired entries up to this one have been deleted.
     Swept(Index),
-    /// The bucket lacks recorded objects. Forgets the checkpoint and the entries that are neither offloaded nor
-    /// expired, so that they are uploaded again. It offloads nothing.
+    /// The bucket lacks recorded objects, or compaction has removed tombstones of their records. Forgets the checkpoint
+    /// and the entries that are neither offloaded nor expired, so that they are uploaded again. It offloads nothing.
     Rewind,
 }
 

@@ -114,6 +114,8 @@ pub enum Record {
         first: Index,
         /// The [`super::Entry::max_timestamp`] of the run's last entry.
         max_timestamp: u64,
+        /// The time of the run's first entry that a restore depends on (§7.2), in milliseconds since 1970.
+        changed_at: Option<u64>,
     },
 }
 
@@ -214,10 +216,11 @@ impl Record {
                 out.put_u8(NOTE);
                 note.encode(out);
             }
-            Self::Merged { first, max_timestamp } => {
+            Self::Merged { first, max_timestamp, changed_at } => {
                 out.put_u8(MERGED);
                 out.put_varint(first.0);
                 out.put_varint(*max_timestamp);
+                out.put_optional(*changed_at);
             }
         }
     }
@@ -275,7 +278,11 @@ impl Record {
             EPOCH_START => Self::EpochStart { leader: from.process()?, unclean: false },
             UNCLEAN_START => Self::EpochStart { leader: from.process()?, unclean: true },
             NOTE => Self::Note(Note::decode(from)?),
-            MERGED => Self::Merged { first: Index(from.varint()?), max_timestamp: from.varint()? },
+            MERGED => Self::Merged {
+                first: Index(from.varint()?),
+                max_timestamp: from.varint()?,
+                changed_at: from.optional()?,
+            },
             _ => return Err(Malformed("unknown record")),
         })
     }

@@ -21,6 +21,8 @@ pub(crate) struct Summary {
     time: u64,
     /// See [`Entry::max_timestamp`].
     max_timestamp: u64,
+    /// See [`Entry::changed_at`].
+    changed_at: Option<u64>,
 }
 
 impl Summary {
@@ -31,6 +33,7 @@ impl Summary {
             offsets: entry.offsets(),
             time: entry.time,
             max_timestamp: entry.max_timestamp(),
+            changed_at: entry.changed_at(),
         }
     }
 
@@ -40,7 +43,8 @@ impl Summary {
         let follows = next.position.epoch == self.last.epoch && next.first_index() == self.last.index.next();
         let offsets = self.offsets.start..next.offsets().end.max(self.offsets.end);
         let fits = u32::try_from(offsets.end - offsets.start).is_ok();
-        (follows && fits).then(|| Self { first: self.first, offsets, ..Self::of(next) })
+        let changed_at = self.changed_at.or_else(|| next.changed_at());
+        (follows && fits).then(|| Self { first: self.first, offsets, changed_at, ..Self::of(next) })
     }
 
     /// The number of indexes in the run.
@@ -49,7 +53,7 @@ impl Summary {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(FIXED + 32);
+        let mut out = BytesMut::with_capacity(FIXED + 48);
         out.put_u32_le(0);
         out.put_u8(Layout::Block.code(true));
         out.put_u64_le(self.last.epoch.0);
@@ -60,7 +64,8 @@ impl Summary {
         out.put_u32_le(0);
         out.put_u64_le(self.time);
         out.put_u8(0);
-        Record::Merged { first: self.first, max_timestamp: self.max_timestamp }.encode(&mut out);
+        Record::Merged { first: self.first, max_timestamp: self.max_timestamp, changed_at: self.changed_at }
+            .encode(&mut out);
         let length = ((out.len() - FIXED) as u32).to_le_bytes();
         out[LENGTH].copy_from_slice(&length);
         // No run of messages remains.
@@ -155,6 +160,14 @@ mod tests {
         let decoded = Entry::decode(&merged).unwrap();
         assert_eq!((decoded.time, decoded.max_timestamp()), (1_007, 1_007));
         assert_eq!(Summary::of(&decoded), three());
+    }
+
+    #[test]
+    fn a_merged_entry_keeps_the_time_of_the_first_change_in_its_run() {
+        let idle = Summary::of(&entry(2, 3, 10..10)).extended(&entry(2, 4, 10..10)).unwrap();
+        let changed = idle.extended(&Entry::decode(&three().encode()).unwrap()).unwrap();
+        let times = [idle, changed].map(|run| Entry::decode(&run.encode()).unwrap().changed_at());
+        assert_eq!(times, [None, Some(1_005)]);
     }
 
     #[test]

@@ -144,6 +144,15 @@ impl Entry {
         }
     }
 
+    /// The time of the first change in it that a restore depends on (§7.2), in milliseconds since 1970.
+    #[must_use]
+    pub fn changed_at(&self) -> Option<u64> {
+        match self.records.first() {
+            Some(Record::Merged { changed_at, .. }) => *changed_at,
+            _ => crate::archive::affects_restore(self).then_some(self.time),
+        }
+    }
+
     /// Whether it starts an epoch whose leader may lack entries committed before (§6.3).
     #[must_use]
     pub fn is_unclean_start(&self) -> bool {
@@ -259,6 +268,13 @@ pub fn header(entry: &Bytes) -> Result<&[u8], RecordError> {
 /// [`RecordError`]: too short or of an unknown format.
 pub fn is_compacted(entry: &Bytes) -> Result<bool, RecordError> {
     Ok(Head::read(entry)?.remaining_runs.is_some())
+}
+
+/// Whether an encoded entry had messages, and lacks some of them or of their records. So does a copy of a log with gaps.
+/// Unlike [`is_compacted`], this is false for a merged entry whose run never had a message. No checksum is computed.
+#[must_use]
+pub fn lacks_messages(entry: &Bytes) -> bool {
+    Head::read(entry).is_ok_and(|head| head.remaining_runs.is_some() && head.messages > 0)
 }
 
 /// Whether an encoded entry holds any message. No checksum is computed.

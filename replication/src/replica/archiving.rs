@@ -19,8 +19,18 @@ impl Replica {
     /// Sets whether the queue is archived. The replica then keeps all entries and bodies until they are in the bucket.
     pub fn set_archiving(&mut self, is_archiving: bool) {
         let limit = self.state.archive_limit();
+        if self.state.is_archiving && !is_archiving {
+            self.state.archive_pauses = self.state.archive_pauses.wrapping_add(1);
+        }
         self.state.is_archiving = is_archiving;
         self.state.note_archive_limit(limit);
+    }
+
+    /// How often archiving was turned off in this process. While the number stays the same, compaction changes no entry
+    /// that the archive lacks.
+    #[must_use]
+    pub fn archive_pauses(&self) -> u32 {
+        self.state.archive_pauses
     }
 
     /// The committed state of the archive; `None` before the first upload.

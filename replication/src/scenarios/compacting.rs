@@ -390,6 +390,27 @@ fn the_log_does_not_grow_with_the_returns_of_one_message() {
     assert_eq!(restarted.count(Offset(0)), 500);
 }
 
+#[test]
+fn entries_from_a_time_without_merging_are_merged_afterwards() {
+    let mut node = merging();
+    node.publish();
+    for _ in 0..2 {
+        node.harness.replica.allow_merging(false);
+        for _ in 0..100 {
+            node.publish();
+            node.settle(node.published - 1..node.published);
+            node.tick();
+        }
+        (0..100).for_each(|_| node.tick());
+        assert!(stored(&node).len() >= 200);
+        node.harness.replica.allow_merging(true);
+        (0..100).for_each(|_| node.tick());
+        assert!(stored(&node).len() < 20, "{} entries are stored", stored(&node).len());
+        assert!(node.harness.replica.is_quiet());
+    }
+    assert_eq!(node.disk.wrong, None);
+}
+
 /// §3 †: a restarted leader must know that its log cannot be replayed from the base.
 #[test]
 pub(crate) fn a_checkpoint_records_merged_entries_before_they_are_written() {

@@ -1,6 +1,10 @@
 //! Detection and repair of unreadable entries (§5.4).
 
+use warren_message::{Envelope, Part, Transactional};
+
 use super::*;
+use crate::notes::Note;
+use crate::record::Layout;
 use crate::types::Damage;
 
 /// An entry with a bit flipped.
@@ -77,6 +81,35 @@ fn a_damaged_entry_is_repaired_from_any_other_replica() {
     assert_eq!(reported(&mirror.persist()), [(1, 4)]);
     assert_eq!((mirror.replica.damage(), mirror.replica.commit()), (None, Index(4)));
     assert!(mirror.pass(Settings::default().proposal_retry).contains(&Action::Damaged(None)));
+}
+
+/// §4.14 †: the replica that asks may have forgotten that the transaction was aborted.
+#[test]
+fn a_compacted_stream_supplies_no_aborted_data() {
+    let part = |part| {
+        let transaction = Some(Transactional { producer: 7, epoch: 0, part });
+        Message { envelope: Envelope { transaction, ..Envelope::default() }.encode(), ..Message::default() }
+    };
+    let messages = [part(Part::Data), part(Part::Abort), part(Part::Data), part(Part::Commit)];
+    let records = [
+        Record::Publish { session: session(), floor: 1, runs: vec![(1, 4)] },
+        Record::Note(Note::Aborted { producer: 7, first: Offset(0), marker: Offset(1) }),
+    ];
+    let stored = Entry::encode(Layout::Block, at(1, 1), Offset(0), 0, &records, &messages);
+    for (compacts_keys, expected) in [(false, vec![0, 1, 2, 3]), (true, vec![1, 2, 3])] {
+        let mut holder = found(std::slice::from_ref(&stored));
+        holder.replica.set_key_compaction(compacts_keys);
+        holder.step(assigned(1, 1, process(B), &[A, B], 1));
+        holder.append(1, at(1, 1), 1, Vec::new());
+        holder.persist();
+        holder.receive_from(process(B), MirrorMessage::Fetch { first: at(1, 1), last: Index(1) });
+        let answer = holder.step(Event::LogRead { reader: NodeId(B), first: Index(1), entries: vec![stored.clone()] });
+        let [Action::Send { message: MirrorMessage::Fetched { entries }, .. }] = &answer[..] else {
+            panic!("{answer:?}")
+        };
+        let offsets: Vec<u64> = record::messages(&entries[0]).unwrap().iter().map(|(offset, _)| offset.0).collect();
+        assert_eq!(offsets, expected);
+    }
 }
 
 /// §5.4: a repair of entries on both sides of the checkpoint puts each one into its own place.

@@ -240,8 +240,8 @@ def compacted_keys(entry: Entry, names: list[str]) -> None:
 
 @workload(900, 200, create_compacted)
 def compacted_transactions(entry: Entry, names: list[str]) -> None:
-    """Committed transactions that overwrite one key behind a permanent one, as in a changelog of Kafka Streams."""
+    """Transactions that overwrite one key behind a permanent one, as in a changelog of Kafka Streams. Every other one aborts."""
     with connected(entry, CONNECTIONS) as clients:
         producers = initialize(clients, names)
         write_in_transactions(entry, clients, producers, wire.record(0, key=b"overwritten"))
-        call(clients, Request.END_TXN, [it.encode() + b"\1" for it in producers])
+        call(clients, Request.END_TXN, [it.encode() + b"\1" for it in producers[::2]] + [it.encode() + b"\0" for it in producers[1::2]])

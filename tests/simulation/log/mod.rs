@@ -10,7 +10,7 @@ mod clients;
 use std::collections::BTreeMap;
 
 use warren_history::Rng;
-use warren_queue::{FORMAT_3, KeyCompaction, Kind, Rules, StreamRules};
+use warren_queue::{FORMAT_3, FORMAT_6, KeyCompaction, Kind, Rules, StreamRules};
 use warren_queue_messages::{Fetch, Isolation, NamedRequest, Start};
 use warren_replication::types::Offset;
 
@@ -37,9 +37,10 @@ fn run(seed: u64) -> Result<Coverage, String> {
     let (mut rng, is_compacted) = (Rng::new(seed), seed % 2 == 1);
     let compaction =
         is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, ..KeyCompaction::default() });
+    let expires_aborts = is_compacted && seed % 4 == 1;
     let rules = Rules {
         kind: Kind::Stream(StreamRules { compaction, ..StreamRules::default() }),
-        cluster_version: FORMAT_3,
+        cluster_version: if expires_aborts { FORMAT_6 } else { FORMAT_3 },
         ..Rules::default()
     };
     let mut cluster = Cluster::with_settings(seed, true, rules, false, Clients::new(seed), |settings| {
@@ -86,6 +87,10 @@ fn run(seed: u64) -> Result<Coverage, String> {
         let found = read_all(&mut cluster, &mut rng)?;
         if found != expected {
             return Err(format!("node {node} has {found:?} instead of {expected:?}"));
+        }
+        let aborted = cluster.status().map(|status| status.tables.aborted);
+        if expires_aborts && aborted != Some(0) {
+            return Err(format!("node {node} remembers {aborted:?} aborted transactions"));
         }
     }
     if !is_compacted {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use warren_bucket::{Bucket, BucketError, EntriesKey, keys};
-use warren_replication::archive::{Change, Run, WriterId};
+use warren_replication::archive::{Run, WriterId};
 use warren_replication::types::{Index, QueueId};
 use warren_shard::step::ArchiveProgress;
 
@@ -70,8 +70,7 @@ impl<H: Host> Job<H> {
         if let Some(archive) = &progress.archive
             && self.needs_rewind(&archive.runs, archive.offloaded).await?
         {
-            let version = archive.version;
-            progress = self.commit(Change::Rewind, |it| it.version > version && it.checkpoint.is_none()).await?;
+            progress = self.rewind(&progress).await?;
             let queue = self.context.host.describe(self.queue);
             tracing::warn!("the bucket lacks objects of {queue}, so its local log is uploaded again");
         }

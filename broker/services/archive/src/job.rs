@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
 use warren_memory::Reservation;
-use warren_replication::archive::{Archive, Change};
+use warren_replication::archive::{Archive, Change, WriterId};
 use warren_replication::types::{CLOCK_TOLERANCE, Index, QueueId};
 use warren_shard::step::ArchiveProgress;
 
@@ -34,6 +34,8 @@ pub(crate) enum Failure {
     NotCommitted,
     #[error("entry {0} cannot be read from the local log")]
     Unreadable(Index),
+    #[error("compaction has changed entries that were not archived")]
+    Compacted,
     #[error("the bucket lacks offloaded messages in {0}; use their bucket, or purge the queue if they are lost")]
     OtherBucket(String),
 }
@@ -74,6 +76,11 @@ impl<H: Host> Context<H> {
             max_upload_bytes,
             memory: Arc::new(Semaphore::new(max_upload_bytes)),
         }
+    }
+
+    /// A writer that has no objects yet.
+    pub(crate) fn new_writer(&self) -> WriterId {
+        WriterId { cluster: self.cluster, nonce: rand::random() }
     }
 
     /// Waits for memory, in order of arrival.
@@ -131,6 +138,8 @@ impl<H: Host> Context<H> {
 pub(crate) struct Job<H> {
     pub(crate) context: Arc<Context<H>>,
     pub(crate) queue: QueueId,
+    /// The tracker's writer when the job began, which identifies the tracker. A rewind changes that of `leadership`.
+    pub(crate) started_by: WriterId,
     /// A copy, which replaces the tracker's when the job ends.
     pub(crate) leadership: Leadership,
 }
@@ -139,6 +148,19 @@ impl<H: Host> Job<H> {
     pub(crate) async fn progress(&self) -> Result<ArchiveProgress, Failure> {
         let progress = self.context.host.progress(self.queue).await;
         progress.filter(|it| it.epoch == self.leadership.epoch && it.may_archive).ok_or(Failure::Interrupted)
+    }
+
+    /// Commits [`Change::Rewind`], and returns the progress after that. The uploads continue under a new writer, because the
+    /// objects of one writer must agree.
+    pub(crate) async fn rewind(&mut self, before: &ArchiveProgress) -> Result<ArchiveProgress, Failure> {
+        self.leadership.writer = self.context.new_writer();
+        self.leadership.whole_log_since = None;
+        self.leadership.checkpointed_bytes = None;
+        self.leadership.goals = [None; 2];
+        let version = before.archive.as_ref().map_or(0, |archive| archive.version);
+        let after = self.commit(Change::Rewind, |it| it.version > version && it.checkpoint.is_none()).await?;
+        self.leadership.whole_log_since = Some(after.pauses);
+        Ok(after)
     }
 
     /// Proposes a change, and waits until the committed archive satisfies `is_done`.

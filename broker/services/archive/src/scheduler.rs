@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use warren_bucket::BucketError;
-use warren_replication::archive::WriterId;
 use warren_replication::types::QueueId;
 use warren_shard::step::ArchiveProgress;
 
@@ -176,7 +175,7 @@ impl<H: Host> Scheduler<H> {
         let Some(progress) = progress else { return };
         let now = self.context.host.now();
         let mut queue = known.unwrap_or_else(|| {
-            let writer = WriterId { cluster: self.context.cluster, nonce: rand::random() };
+            let writer = self.context.new_writer();
             Queue { tracker: Tracker::new(progress.epoch, writer), is_busy: false, not_before: now }
         });
         queue.tracker.observe(&progress, self.polled_at, now, &self.context.settings);
@@ -190,7 +189,7 @@ impl<H: Host> Scheduler<H> {
 
     async fn finish(&mut self, job: Job<H>, not_before: u64) {
         self.update(job.queue, |queue| {
-            if queue.tracker.leadership.writer == job.leadership.writer {
+            if queue.tracker.leadership.writer == job.started_by {
                 queue.tracker.leadership = job.leadership;
                 (queue.is_busy, queue.not_before) = (false, queue.not_before.max(not_before));
             }
@@ -223,11 +222,8 @@ impl<H: Host> Scheduler<H> {
 
     fn claim(&mut self, id: QueueId) -> Option<Job<H>> {
         self.update(id, |queue| queue.is_busy = true);
-        Some(Job {
-            context: Arc::clone(&self.context),
-            queue: id,
-            leadership: self.queues.get(&id)?.tracker.leadership,
-        })
+        let leadership = self.queues.get(&id)?.tracker.leadership;
+        Some(Job { context: Arc::clone(&self.context), queue: id, started_by: leadership.writer, leadership })
     }
 
     fn update(&mut self, id: QueueId, change: impl FnOnce(&mut Queue)) {

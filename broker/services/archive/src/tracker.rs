@@ -26,6 +26,9 @@ pub(crate) struct Leadership {
     pub(crate) is_bucket_checked: bool,
     /// Whether at least their end was compared. Until then, the queue is not known to be restorable.
     pub(crate) is_end_checked: bool,
+    /// Set if the writer has begun its uploads at the start of the local log: [`ArchiveProgress::pauses`] at that time.
+    /// Until the next pause, it may upload the compacted entries of a stream (§7.2).
+    pub(crate) whole_log_since: Option<u32>,
     /// [`Archive::uploaded_bytes`] at this writer's last checkpoint.
     pub(crate) checkpointed_bytes: Option<u64>,
     /// The oldest goal that was not reached yet, and the newest one. The former is reached even under overload.
@@ -95,14 +98,14 @@ pub(crate) struct Tracker {
 
 impl Tracker {
     pub(crate) fn new(epoch: Epoch, writer: WriterId) -> Self {
-        let (goals, is_bucket_checked, is_end_checked) = ([None; 2], false, false);
         let leadership = Leadership {
             epoch,
             writer,
-            is_bucket_checked,
-            is_end_checked,
+            is_bucket_checked: false,
+            is_end_checked: false,
+            whole_log_since: None,
             checkpointed_bytes: None,
-            goals,
+            goals: [None; 2],
             sweep_at: None,
         };
         Self { leadership, unarchived_bytes: None, current_at: None, due: None, has_base: false }

@@ -1,5 +1,7 @@
 //! Uploads a queue's checkpoint and entries, and records them in its log (§7.1).
 
+use std::ops::Range;
+
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Object, ObjectBuilder};
@@ -28,6 +30,9 @@ impl<H: Host> Job<H> {
             return self.check_idle(progress).await;
         }
         progress = self.check_inherited(progress).await?;
+        if progress.archive.is_none() {
+            self.leadership.whole_log_since.get_or_insert(progress.pauses);
+        }
         let is_full = fills_object(&progress, &settings);
         let is_periodic = checkpoint_due(&progress, now, &settings).is_some_and(|due| due <= now);
         let uploads_entries = progress.is_archiving && (flush || is_full || is_periodic);
@@ -42,10 +47,23 @@ impl<H: Host> Job<H> {
                 .ok_or(Failure::Unreadable(progress.unarchived.start.before()))?;
             let ([oldest, newest], goal) = (self.leadership.goals, Goal { time: now, end: progress.unarchived.end });
             self.leadership.goals = [oldest.or(newest), Some(goal)];
-            self.upload_entries(&progress, flush).await?;
+            match self.upload_entries(&progress, flush).await {
+                Err(Failure::Compacted) => self.restart_archive().await?,
+                result => result?,
+            }
         } else if let Some(before) = progress.archive.filter(|_| progress.can_offload) {
             self.commit(Change::Offload, |archive| archive.version > before.version).await?;
         }
+        Ok(())
+    }
+
+    /// Has the next jobs upload a stream from the start of its log. Its unarchived entries may lack the tombstones of
+    /// records that the bucket has (§7.2 †).
+    async fn restart_archive(&mut self) -> Result<(), Failure> {
+        let progress = self.progress().await?;
+        self.rewind(&progress).await?;
+        let queue = self.context.host.describe(self.queue);
+        tracing::info!("compaction has changed unarchived entries of {queue}, so its local log is uploaded again");
         Ok(())
     }
 
@@ -84,7 +102,7 @@ impl<H: Host> Job<H> {
                 }
                 let slot = started.reserve().await.map_err(|_| Failure::Interrupted)?;
                 let memory = self.context.reserve(limit).await?;
-                let object = match self.encode(entries.start, entries.end, limit).await {
+                let object = match self.encode(entries.clone(), limit).await {
                     // The earlier objects are still worth committing. The next job reports the failure.
                     Err(_) if nth > 0 => break,
                     result => result?,
@@ -109,13 +127,15 @@ impl<H: Host> Job<H> {
         tokio::try_join!(encode, commit).map(drop)
     }
 
-    /// Encodes entries from `first` on, until they reach `end` or `limit` bytes.
-    async fn encode(&self, first: Index, end: Index, limit: u64) -> Result<Object, Failure> {
+    /// Encodes the first of these entries, until they reach `limit` bytes.
+    async fn encode(&self, Range { start: first, end }: Range<Index>, limit: u64) -> Result<Object, Failure> {
         let mut builder = ObjectBuilder::new(self.queue, self.leadership.writer, first);
         let mut index = self.context.host.message_index(self.queue).await;
+        let mut lacks_messages = false;
         while builder.next_index() < end && builder.bytes() < limit {
             let (next, max_bytes) = (builder.next_index(), READ_BYTES.min(limit - builder.bytes()) as usize);
             let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
+            lacks_messages |= entries.iter().flatten().any(record::lacks_messages);
             let append = warren_tasks::spawn_blocking(move || {
                 // An object has an entry for every index.
                 for entry in entries.iter().flatten().flat_map(|entry| record::split(entry, next)) {
@@ -130,6 +150,13 @@ impl<H: Host> Job<H> {
             (builder, index) = append.await.map_err(|_| Failure::Interrupted)?;
             if builder.next_index() == next {
                 break;
+            }
+        }
+        if lacks_messages {
+            // The progress must be newer than the reads, so that it counts any pause in which the entries have changed.
+            let progress = self.progress().await?;
+            if progress.is_stream && self.leadership.whole_log_since != Some(progress.pauses) {
+                return Err(Failure::Compacted);
             }
         }
         builder.finish_with_index(index.map(IndexBuilder::finish)).ok_or(Failure::Unreadable(first))

@@ -161,6 +161,7 @@ impl Progress {
                 is_delayed: wait == GroupWait::Delay,
             }),
             forced_prefetch: holdups.forced_prefetch,
+            shortest_message_ttl: status.backlog.shortest_ttl.map(seconds),
         }
     }
 

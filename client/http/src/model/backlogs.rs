@@ -128,6 +128,10 @@ pub struct Backlog {
     /// The prefetch to which the leader's node limits every consumer, because unacknowledged messages fill its memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub forced_prefetch: Option<u32>,
+    /// The shortest TTL that a publisher has given to a message, in seconds. The leader knows the messages that it has
+    /// inherited or received.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortest_message_ttl: Option<f64>,
 }
 
 /// The numbers of messages that a queue withholds from its consumers.

@@ -118,8 +118,11 @@ impl Impact {
         if self.disconnects_some(survey, &queue.row.vhost) {
             let is_soon = |key: &str| queue.limits(key).any(|millis| Duration::from_millis(millis) < MAX_INTERRUPTION);
             let counts = ["max-length", "max-length-bytes", "delivery-limit"];
-            // The cluster reports the TTLs of individual messages only by the count of expired ones.
-            let has_ttl = is_soon("message-ttl") || queue.removed("expired") > 0;
+            let mut message_ttls = queue.row.parts().filter_map(|part| part.backlog.shortest_message_ttl);
+            // Only the count of expired messages outlasts a change of the leader, and earlier releases report nothing else.
+            let has_ttl = is_soon("message-ttl")
+                || message_ttls.any(|seconds| seconds < MAX_INTERRUPTION.as_secs_f64())
+                || queue.removed("expired") > 0;
             let has_limits = has_ttl || counts.iter().any(|key| queue.limits(key).next().is_some());
             add(Risk::Exclusive, queue.exclusive);
             add(Risk::AutoDelete, queue.auto_delete && !queue.exclusive);

@@ -8,7 +8,7 @@ mod pass;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
-use warren_queue::KeyCompaction;
+use warren_queue::{Capability, KeyCompaction, Rules};
 use warren_queue_messages::Bounds;
 use warren_replication::replica::Replica;
 use warren_replication::types::{Clock, Index, Moment, Offset, Position};
@@ -33,6 +33,24 @@ impl CleanerSlot {
         let taken = (self.0.strong_count() == 0).then(Arc::default)?;
         self.0 = Arc::downgrade(&taken);
         Some(taken)
+    }
+}
+
+/// The parts of compaction that wait until all nodes are upgraded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Features {
+    /// Earlier releases cannot read a batch of the stream protocol from which messages were removed.
+    compacts_batches: bool,
+    /// Earlier releases include aborted data in a repair (§5.4).
+    expires_aborts: bool,
+}
+
+impl Features {
+    pub(crate) fn of(rules: &Rules) -> Self {
+        Self {
+            compacts_batches: rules.supports(Capability::BatchCompaction),
+            expires_aborts: rules.supports(Capability::MergedEntries),
+        }
     }
 }
 
@@ -69,9 +87,10 @@ pub(crate) struct Cleaner {
     remains: Option<(Remains, Position)>,
     /// When to consider a pass again.
     due: Option<Moment>,
-    /// Whether batches of the stream protocol may be compacted, now and when `clean` was reached.
-    pub(crate) compacts_batches: bool,
-    compacted_batches: bool,
+    /// The features that the cluster supports now.
+    pub(crate) features: Features,
+    /// Those with which `clean` was reached.
+    used_features: Features,
 }
 
 /// The time between two passes that are not urgent, in microseconds. `clean` and `dirty` are the sizes of the compacted
@@ -143,8 +162,8 @@ impl Cleaner {
         if !replica.holds(self.clean.last) || replica.commit() < self.clean.last.index {
             (self.clean, self.tombstones, self.expired) = Default::default();
         }
-        if std::mem::replace(&mut self.compacted_batches, self.compacts_batches) != self.compacts_batches {
-            // The passes before the upgrade have left superseded messages in batches of the stream protocol.
+        if std::mem::replace(&mut self.used_features, self.features) != self.features {
+            // The passes before the upgrade have left messages that may now be removed.
             self.clean = Clean::default();
         }
         let size = |from: Offset| replica.parts(from).next().map_or(0, |(_, bytes, _)| bytes);
@@ -186,7 +205,7 @@ impl Cleaner {
         }
         let old_parts = replica.dated_parts(first, clock.wall).take_while(|(.., time)| *time <= newest);
         let aged = old_parts.last().map_or(Offset(0), |(offset, ..)| offset);
-        let pass = Pass::new(self.clean, self.expired, (newest, aged), self.compacts_batches, replica);
+        let pass = Pass::new(self.clean, self.expired, (newest, aged), self.features, replica);
         self.pass = Some((Arc::new(pass.into()), taken));
         self.due = None;
     }

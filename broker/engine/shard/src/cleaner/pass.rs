@@ -11,12 +11,13 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use warren_message::{Codec, Format, Message, Part};
 use warren_replication::Examined;
 use warren_replication::keys::Key;
+use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Edit};
 use warren_replication::replica::Replica;
 use warren_replication::types::{Index, Offset};
 
-use super::Clean;
+use super::{Clean, Features};
 use crate::dedup_keys::hash;
 use crate::leader::Log;
 use crate::leader::stream::bounds;
@@ -92,8 +93,7 @@ pub(super) struct Pass {
     expired: Offset,
     /// The producers with a batch that stays, and whose marker has not been examined yet.
     awaits_marker: FxHashSet<u64>,
-    /// Earlier releases cannot read a batch of the stream protocol from which messages were removed.
-    compacts_batches: bool,
+    features: Features,
     remains: Remains,
     outcome: Outcome,
     read: Read,
@@ -126,9 +126,7 @@ impl Read {
 
 fn aborted_in(entries: &[Bytes], state: &QueueState) -> BTreeSet<Offset> {
     let Some(notes) = state.notes().filter(|notes| notes.aborted_transactions() > 0) else { return BTreeSet::new() };
-    let is_aborted = |(offset, message): &(Offset, Message)| {
-        message.envelope.transaction().is_some_and(|it| notes.aborted_from(it.producer, *offset).is_some())
-    };
+    let is_aborted = |(offset, message): &(Offset, Message)| notes.is_aborted(*offset, message);
     // An entry that cannot be decoded fails the pass when it is examined.
     entries.iter().flat_map(record::messages).flatten().filter(is_aborted).map(|(offset, _)| offset).collect()
 }
@@ -138,7 +136,7 @@ impl Pass {
         clean: Clean,
         expired: Offset,
         (newest, aged): (u64, Offset),
-        compacts_batches: bool,
+        features: Features,
         replica: &Replica,
     ) -> Self {
         Self {
@@ -153,7 +151,7 @@ impl Pass {
             offsets: FxHashMap::default(),
             expired,
             awaits_marker: FxHashSet::default(),
-            compacts_batches,
+            features,
             remains: Remains::default(),
             outcome: Outcome { clean, ..Outcome::default() },
             read: Read::default(),
@@ -200,7 +198,7 @@ impl Pass {
     }
 
     pub(super) fn apply(&mut self, log: &mut Log<'_>) -> Progress {
-        let Read { entries, removes_tombstones, examined, progress, .. } = std::mem::take(&mut self.read);
+        let Read { entries, removes_tombstones, examined, mut progress, .. } = std::mem::take(&mut self.read);
         // The replica may have changed while the entries were examined.
         let is_valid =
             self.is_current(&entries, log.replica) && (!removes_tombstones || log.replica.is_fully_replicated());
@@ -210,10 +208,28 @@ impl Pass {
         if !examined.is_empty() {
             self.has_rewritten |= log.replica.rewrite(log.clock, examined, log.actions);
         }
+        if let Progress::Done(outcome) = &mut progress
+            && outcome.remains.is_some()
+        {
+            outcome.has_tombstones |= self.expire_aborts(log.replica);
+        }
         if let (true, Some(first), Progress::Done(_)) = (self.has_rewritten, self.rewrites_from, &progress) {
             log.replica.finish_rewriting(log.clock, first..=self.last, log.actions);
         }
         progress
+    }
+
+    /// Forgets the aborted transactions whose markers have expired, and returns whether others have yet to expire. The pass
+    /// that started their retention has removed their data, and this pass has begun after those writes were stored.
+    fn expire_aborts(&self, replica: &mut Replica) -> bool {
+        if !self.features.expires_aborts {
+            return false;
+        }
+        let end = self.outcome.clean.end;
+        if replica.is_fully_replicated() {
+            replica.forget_aborted(self.expired.min(end));
+        }
+        replica.queue_state().notes().and_then(Notes::first_abort_marker).is_some_and(|marker| marker < end)
     }
 
     fn collect(&mut self, codec: &dyn Codec, max_keys: usize) -> Option<Progress> {
@@ -279,11 +295,11 @@ impl Pass {
         Some(if self.next > self.last { Progress::Done(outcome) } else { Progress::Continues })
     }
 
-    /// A marker expires like a tombstone, once its transaction has no data left. The marker of an aborted range stays,
-    /// because a repair (§5.4) may bring the data back, and Kafka's clients skip a producer's batches until the marker.
+    /// A marker expires like a tombstone, once its transaction has no data left.
     fn edit_marker(&mut self, offset: Offset, marker: &Message) -> Edit {
         let has_data = marker.envelope.transaction().is_none_or(|it| self.awaits_marker.remove(&it.producer));
-        if has_data || self.read.aborted.contains(&offset) || offset.0 + 1 == self.read.end.0 {
+        let is_kept_abort = self.read.aborted.contains(&offset) && !self.features.expires_aborts;
+        if has_data || is_kept_abort || offset.0 + 1 == self.read.end.0 {
             return Edit::Keep;
         }
         if offset >= self.expired {
@@ -318,7 +334,7 @@ impl Pass {
         let keep = |nth| removed.binary_search(&nth).is_err();
         let edit = read.ok().and_then(|()| match (removed.is_empty(), has_others) {
             (true, _) => Some(Edit::Keep),
-            _ if message.envelope.format() == Format::STREAM_BATCH && !self.compacts_batches => None,
+            _ if message.envelope.format() == Format::STREAM_BATCH && !self.features.compacts_batches => None,
             (false, false) => Some(Edit::Remove),
             (false, true) => codec.retain_records(message, &keep).map(Edit::ReplaceBody).ok(),
         });

@@ -28,6 +28,8 @@ impl LocalQueue {
         self.peek_led(epoch, |replica| ArchiveProgress {
             epoch,
             is_archiving: self.rules.archive.is_some(),
+            pauses: replica.archive_pauses(),
+            is_stream: matches!(self.rules.kind, Kind::Stream(_)),
             may_archive: replica.may_archive(),
             archive: replica.archive().cloned(),
             unarchived: replica.unarchived(),

@@ -55,6 +55,7 @@ impl LocalQueue {
             copy.replica.set_bypass(avoided, bypass_floor);
             copy.replica.set_archiving(self.rules.archive.is_some() && self.retained_until.is_none());
             copy.replica.set_stream(matches!(self.rules.kind, Kind::Stream(_)));
+            copy.replica.set_key_compaction(self.rules.stream().compaction.is_some());
         }
         self.step(Event::Assigned(Arc::clone(&assignment)), turn);
         if stops_archiving {

@@ -5,14 +5,13 @@
 
 use std::collections::VecDeque;
 
-use warren_queue::Capability;
 use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
 use warren_replication::types::{Index, NodeId, QueueId};
 
 use super::{LocalQueue, LocalReplica, Turn};
-use crate::cleaner::CleanerSlot;
+use crate::cleaner::{CleanerSlot, Features};
 use crate::formats;
 use crate::leader::{LeaderSide, Log};
 use crate::message_index::IndexRequest;
@@ -199,7 +198,7 @@ impl LocalQueue {
         if let (true, Some(LeaderSide::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
-        cleaner.compacts_batches = self.rules.supports(Capability::BatchCompaction);
+        cleaner.features = Features::of(&self.rules);
         if let Some(first) =
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {

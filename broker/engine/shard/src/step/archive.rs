@@ -13,6 +13,10 @@ pub struct ArchiveProgress {
     pub epoch: Epoch,
     /// Whether the rules ask for uploads. Otherwise the archive remains from an earlier policy.
     pub is_archiving: bool,
+    /// See [`warren_replication::Replica::archive_pauses`].
+    pub pauses: u32,
+    /// Whether the queue is a stream, whose compacted entries may lack tombstones.
+    pub is_stream: bool,
     /// Whether the inherited log is committed. Until then the other fields may be outdated, and changes are ignored.
     pub may_archive: bool,
     /// The committed state of the archive; `None` before the first change.

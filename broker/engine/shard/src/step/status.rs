@@ -126,6 +126,8 @@ pub struct BacklogStatus {
     pub held: u64,
     /// The offset of the message that was returned most often, and how often.
     pub most_returned: Option<(u64, u32)>,
+    /// The shortest TTL of a single message that this leader has seen, in milliseconds.
+    pub shortest_ttl: Option<u64>,
     /// Whether the queue has a consumer. Unlike `consumers`, every partition reports it.
     pub has_consumers: bool,
     /// Whether an operator has paused the deliveries.
@@ -197,7 +199,7 @@ pub struct Tables {
     pub numbered_producers: u32,
     /// Producers that have chosen their names.
     pub named_producers: u32,
-    /// Aborted transactions whose markers are retained.
+    /// Aborted transactions whose markers are retained, and have not expired in a compacted stream.
     pub aborted: u32,
 }
 

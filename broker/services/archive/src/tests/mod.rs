@@ -2,6 +2,7 @@
 
 mod node;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -182,6 +183,25 @@ async fn an_archive_drains_without_its_policy_and_resumes_after_the_gap() {
     pass(2).await;
     world.assert_current();
     world.assert_restorable(QUEUE, &[world.node.now()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_is_uploaded_again_after_each_pause_in_which_it_was_compacted() {
+    let world = World::new(0);
+    let mut writers = BTreeSet::new();
+    for pauses in 1..=3 {
+        // The first pause precedes the archive.
+        world.node.change(QUEUE, Log::compact_during_pause);
+        pass(5).await;
+        world.node.change(QUEUE, Log::publish);
+        pass(5).await;
+        world.assert_current();
+        world.assert_restorable(QUEUE, &[world.node.now()]).await;
+        let runs = world.node.state.lock().logs[&QUEUE].archive.clone().unwrap().runs;
+        assert_eq!(runs.iter().map(|run| run.first).collect::<Vec<_>>(), [Index(1)]);
+        writers.extend(world.objects(QUEUE).await.0.iter().map(|key| key.writer));
+        assert_eq!(writers.len(), pauses);
+    }
 }
 
 #[tokio::test(start_paused = true)]

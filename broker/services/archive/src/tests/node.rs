@@ -8,9 +8,10 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
+use warren_message::Message;
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Change, Run};
-use warren_replication::record::{self, Entry, Layout};
-use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId};
+use warren_replication::record::{self, Edit, Entry, Layout, Record};
+use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
 
@@ -21,6 +22,7 @@ use crate::settings::millis;
 pub(super) struct Log {
     pub(super) epoch: Epoch,
     pub(super) is_off: bool,
+    pauses: u32,
     /// The last released entry.
     pub(super) base: Index,
     pub(super) entries: Vec<Bytes>,
@@ -56,6 +58,17 @@ impl Log {
         }
     }
 
+    /// Turns archiving off, publishes a record that key compaction then removes, and turns archiving on again.
+    pub(super) fn compact_during_pause(&mut self, now: u64) {
+        self.pauses += 1;
+        self.publish(now);
+        let position = Position { epoch: self.epoch, index: self.last() };
+        let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
+        let publish = Record::Publish { session: Session::new(process, 1, 1, 0), floor: 1, runs: vec![(1, 1)] };
+        let entry = Entry::encode(Layout::Block, position, Offset(0), now, &[publish], &[Message::default()]);
+        *self.entries.last_mut().unwrap() = record::edit(&entry, |_, _| Edit::Remove).unwrap().unwrap();
+    }
+
     pub(super) fn fail_over(&mut self, now: u64) {
         self.epoch = self.epoch.next();
         self.append(now);
@@ -66,6 +79,8 @@ impl Log {
         ArchiveProgress {
             epoch: self.epoch,
             is_archiving: !self.is_off,
+            pauses: self.pauses,
+            is_stream: true,
             may_archive: true,
             archive: self.archive.clone(),
             unarchived: done.next()..self.last().next(),

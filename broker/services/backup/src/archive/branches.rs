@@ -1,5 +1,6 @@
 //! A queue's history is a tree: after an unclean election or a rollback, its log continues from an earlier state. The
-//! branch that was current at a time is the one with the highest position up to that time (§7.6).
+//! branch that was current at a time is the one with the highest position up to that time (§7.6). An archive that
+//! was uploaded again is a new branch too, which cannot be replayed to earlier times (§7.2).
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,8 @@ use super::{ArchiveError, rfc3339};
 pub(super) struct Branches {
     /// The heads that no later head continues, newest first.
     abandoned: Vec<Head>,
-    /// The time up to which the leader of each epoch has archived its log, in milliseconds since 1970.
+    /// The time up to which the leader of each epoch has archived its log, in milliseconds since 1970. If it has
+    /// rewound its archive, this is the time of its oldest head.
     points: BTreeMap<u64, u64>,
 }
 
@@ -38,9 +40,11 @@ impl Branches {
         Self { abandoned, points }
     }
 
-    /// The latest point of the epochs before `end`, or of all epochs.
-    fn point(&self, end: Option<Epoch>) -> u64 {
-        self.points.range(..end.map_or(u64::MAX, |end| end.0)).map(|(_, point)| *point).max().unwrap_or(0)
+    /// The latest point of the epochs before `end`, or of all epochs, for a replay of this head.
+    fn point(&self, head: &Head, end: Option<Epoch>) -> u64 {
+        let end = end.map_or(u64::MAX, |end| end.0);
+        let own = head.lacks_after.filter(|_| head.epoch.0 < end);
+        self.points.range(..end).map(|(_, point)| *point).chain(own).max().unwrap_or(0)
     }
 }
 
@@ -56,7 +60,7 @@ pub(super) struct Gap {
 pub(super) enum Cause {
     #[error("its uploads were stalled, or ended with a deletion or a policy change")]
     NotUploaded,
-    #[error("an unclean election or a rollback discarded the end of its log")]
+    #[error("an unclean election, a rollback or a restart of its archive cut off its log")]
     Discarded,
     #[error("the cluster's clock was wrong")]
     Clock,
@@ -78,7 +82,7 @@ pub(super) async fn restore(bucket: &Bucket, request: &QueueRequest) -> Result<(
     // The epochs that are known not to continue the log of `best`, if they are later than its position.
     let mut forks = Vec::from_iter(best.ending.fork());
     let mut damage = best.damage.clone();
-    let mut is_abandoned = false;
+    let mut abandoned = None;
     for head in &request.branches.abandoned {
         if best.ending == Ending::LaterEntry || best.position().epoch > head.epoch {
             break;
@@ -89,22 +93,22 @@ pub(super) async fn restore(bucket: &Bucket, request: &QueueRequest) -> Result<(
         if past.position() > best.position() || past.position() == best.position() && past.damage.is_none() {
             forks.push(head.epoch.next());
             best = past;
-            is_abandoned = true;
+            abandoned = Some(head);
         } else if past.damage.is_some() {
             // The unreadable branch may have been the current one.
             best.damage = best.damage.or(past.damage);
         }
     }
     let fork = forks.into_iter().filter(|epoch| *epoch > best.position().epoch).min();
-    let gap = find_gap(request, &best, fork);
-    if gap.is_some() || !is_abandoned {
+    let gap = find_gap(request, abandoned.unwrap_or(newest), &best, fork);
+    if gap.is_some() || abandoned.is_none() {
         best.damage = best.damage.or(damage);
     }
     Ok((best, gap))
 }
 
-/// `fork` is the first epoch that does not continue the replayed log.
-fn find_gap(request: &QueueRequest, past: &Past, fork: Option<Epoch>) -> Option<Gap> {
+/// `past` is the replay of `head`, and `fork` is the first epoch that does not continue the replayed log.
+fn find_gap(request: &QueueRequest, head: &Head, past: &Past, fork: Option<Epoch>) -> Option<Gap> {
     let after =
         |point: u64, cause| Some(Gap { from: point.max(past.time), cause }).filter(|gap| gap.from < request.time);
     let in_log = match past.ending {
@@ -112,9 +116,9 @@ fn find_gap(request: &QueueRequest, past: &Past, fork: Option<Epoch>) -> Option<
         Ending::UncertainTime => after(0, Cause::Clock),
         Ending::Hole => after(0, Cause::NotUploaded),
         Ending::Head if fork.is_none() => {
-            after(request.branches.point(None).max(request.complete_at), Cause::NotUploaded)
+            after(request.branches.point(head, None).max(request.complete_at), Cause::NotUploaded)
         }
-        Ending::Head | Ending::UncleanElection(_) => after(request.branches.point(fork), Cause::Discarded),
+        Ending::Head | Ending::UncleanElection(_) => after(request.branches.point(head, fork), Cause::Discarded),
     };
     let skipped = request.clock.skipped_from.map(|from| Gap { from, cause: Cause::Clock });
     let rolled_back = request.rolled_back_from.map(|from| Gap { from, cause: Cause::Discarded });

@@ -33,7 +33,7 @@ pub(super) struct Head {
     /// The archive may lack the changes after this time. If a page has none, the author's `confirmed_at` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lacks_after: Option<u64>,
-    /// The author's heads from before the log restarted from an earlier state, newest first.
+    /// The author's heads from before the log or the archive restarted from an earlier state, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) earlier: Vec<Self>,
 }
@@ -41,9 +41,19 @@ pub(super) struct Head {
 impl Head {
     /// Whether this archive is known to include that of an earlier epoch.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
-        let has_run = |last: &Run| self.runs.iter().any(|run| run.writer == last.writer && run.last >= last.last);
         let has_checkpoint = self.checkpoint == earlier.checkpoint && self.end >= earlier.end;
-        earlier.end == Index(0) || has_checkpoint || earlier.runs.last().is_some_and(has_run)
+        earlier.end == Index(0) || has_checkpoint || earlier.runs.last().is_some_and(|last| self.has_end_of(last))
+    }
+
+    fn has_end_of(&self, other: &Run) -> bool {
+        self.runs.iter().any(|run| run.writer == other.writer && run.last >= other.last)
+    }
+
+    /// Whether a rewind has dropped entries of this earlier head, which restores to its times still need (§7.2). The
+    /// entries up to `expired` are needed by none.
+    fn has_rewound(&self, earlier: &Self, expired: Index) -> bool {
+        let is_dropped = |last: &Run| last.last > expired && !self.has_end_of(last);
+        earlier.lacks_after > Some(0) && earlier.runs.last().is_some_and(is_dropped)
     }
 
     /// Limits the time up to which the head counts as complete.
@@ -78,11 +88,16 @@ impl Observation {
         };
         let Some(mut previous) = previous else { return Some(head) };
         head.earlier = std::mem::take(&mut previous.earlier);
-        if previous.epoch == epoch {
-            head.began = previous.began;
-        } else if previous.epoch < self.unclean || !head.continues(&previous) {
+        let is_new_branch = match previous.epoch == epoch {
+            true => head.has_rewound(&previous, archive.expired),
+            false => previous.epoch < self.unclean || !head.continues(&previous),
+        };
+        if is_new_branch {
             head.earlier.insert(0, previous);
             return Some(head);
+        }
+        if previous.epoch == epoch {
+            head.began = previous.began;
         }
         if head.lacks_after.is_some() && head.end >= previous.end {
             head.lacks_after = head.lacks_after.max(previous.lacks_after);

@@ -12,12 +12,13 @@ use warren_bucket::keys::CheckpointKey;
 use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
-use warren_replication::record::{Entry, Record};
+use warren_replication::record::{self, Entry, Record};
 use warren_replication::types::{Epoch, Index, Position, QueueId, is_ahead};
 
 use super::contents::QueueRequest;
 use super::cut::{Cut, has_clock_time};
 use super::heads::Head;
+use super::manifest::Kind;
 use super::{ArchiveError, CLOCK_MARGIN, rfc3339, unless_lost};
 
 /// The size of one read, in bytes.
@@ -144,8 +145,8 @@ pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head)
     let mut past = start(bucket, request, head).await?;
     loop {
         let advanced = advance(bucket, request, head, past).await?;
-        let Some(merged) = advanced.merged else { return Ok(advanced.past) };
-        past = match start_from(bucket, request, head, merged).await {
+        let Some(earliest) = advanced.needs_checkpoint_at else { return Ok(advanced.past) };
+        past = match start_from(bucket, request, head, earliest).await {
             // No checkpoint up to the time includes the entry, so the replay ends as it does at a gap.
             Err(ArchiveError::NotRestorable(_)) => return Ok(advanced.past),
             later => later?,
@@ -156,9 +157,9 @@ pub(super) async fn replay(bucket: &Bucket, request: &QueueRequest, head: &Head)
 /// The outcome of a replay from one checkpoint.
 struct Advanced {
     past: Past,
-    /// Set if the replay has stopped at an entry that was merged before it was archived (§3). Only a checkpoint that
-    /// includes this entry has its effects.
-    merged: Option<Index>,
+    /// Set if the replay has stopped at an entry that compaction changed before it was archived (§7.2). It can continue
+    /// only from a checkpoint that includes this index.
+    needs_checkpoint_at: Option<Index>,
 }
 
 async fn advance(
@@ -172,18 +173,17 @@ async fn advance(
     let last = reach(head, applied);
     let mut entries = Entries::new(bucket, queue, &head.runs, applied.next(), last);
     let mut cut: Option<Cut> = None;
-    let mut merged = None;
+    let mut needs_checkpoint_at = None;
     let mut previous_time = past.time;
     let settled_until = time.saturating_sub(CLOCK_MARGIN);
     past.ending = if last < head.end { Ending::Hole } else { Ending::Head };
     while let Some((index, entry)) = entries.next().await? {
         let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
-        let entry = Entry::decode(&entry).map_err(damaged)?;
-        if entry.is_merged() {
-            merged = Some(index);
-            past.ending = Ending::Hole;
-            break;
-        }
+        // Key compaction may have removed records in favour of later ones. Every checkpoint of the head has those.
+        let lacks_records = applied == Index(0) && request.kind == Kind::Stream && record::lacks_messages(&entry);
+        let mut entry = Entry::decode(&entry).map_err(damaged)?;
+        let merged_change = entry.changed_at().filter(|_| entry.is_merged());
+        entry.time = merged_change.unwrap_or(entry.time);
         // A cut would take backdated entries for earlier ones, so the replay then ends at the first later entry.
         if cut.is_none() && clock.backdated.is_empty() && past.time.max(entry.time) > settled_until {
             cut = Some(Cut::find(bucket, queue, &head.runs, (index, last), time, clock).await?);
@@ -206,6 +206,11 @@ async fn advance(
             };
             break;
         }
+        if lacks_records || merged_change.is_some() {
+            needs_checkpoint_at = Some(if merged_change.is_some() { index } else { Index(1) });
+            past.ending = Ending::Hole;
+            break;
+        }
         previous_time = entry.time;
         let is_before_margin = cut.map_or(past.time.max(entry.time) <= settled_until, |cut| index <= cut.settled);
         past.apply(entry, time, is_before_margin);
@@ -214,7 +219,7 @@ async fn advance(
         past.ending = Ending::UncertainTime;
     }
     let past = Past { runs: head.runs.clone(), damage: entries.damage.or(past.damage), ..past };
-    Ok(Advanced { past, merged })
+    Ok(Advanced { past, needs_checkpoint_at })
 }
 
 /// The last entry that follows this one without a gap.

@@ -27,13 +27,14 @@ pub(crate) struct Backlog {
     capacity: Capacity,
     held: u64,
     most_returned: Option<(u64, u32)>,
+    shortest_ttl: Option<u64>,
     has_consumers: bool,
     holdups: Holdups,
 }
 
 impl Backlog {
     pub(crate) fn status(self, is_paused: bool, cluster: &Cluster) -> BacklogStatus {
-        let Self { oldest, oldest_ready, capacity, held, most_returned, has_consumers, holdups } = self;
+        let Self { oldest, oldest_ready, capacity, held, most_returned, shortest_ttl, has_consumers, holdups } = self;
         BacklogStatus {
             oldest_age: oldest.map(|time| cluster.wall.saturating_sub(time)),
             ready_age: oldest_ready.map(|time| cluster.wall.saturating_sub(time)),
@@ -41,6 +42,7 @@ impl Backlog {
             has_capacity: capacity.is_available(),
             held,
             most_returned,
+            shortest_ttl,
             has_consumers,
             is_paused,
             holdups,
@@ -92,6 +94,7 @@ impl Leader {
             capacity: statistics.capacity,
             held: queue.held(),
             most_returned: returned.reduce(|most, other| if other.1 > most.1 { other } else { most }),
+            shortest_ttl: self.shared.intake.shortest_ttl,
             has_consumers: queue.consumer_count() > 0,
             holdups: self.holdups(queue, state),
         }

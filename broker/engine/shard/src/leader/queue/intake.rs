@@ -49,6 +49,8 @@ pub(super) struct Intake {
     inherited: u64,
     /// The messages below this offset may be in the queue without their priorities.
     reranked: u64,
+    /// The shortest TTL that an examined message has had of its own, in milliseconds.
+    pub(super) shortest_ttl: Option<u64>,
     pub(super) seek: Seek,
     /// The messages of a delay queue; empty in other queues.
     pub(super) schedule: Schedule,
@@ -92,6 +94,7 @@ impl Intake {
             postponed: None,
             inherited: 0,
             reranked: 0,
+            shortest_ttl: None,
             seek: Seek::default(),
             schedule: Schedule::default(),
             keys: QueuedKeys::default(),
@@ -288,6 +291,9 @@ impl Intake {
     fn add(&mut self, queue: &mut Queue<ConsumerKey>, Examined { offset, time, rank, metadata }: Examined) {
         // In a delay queue, only the delay counts, and publishers are not notified.
         let is_ordinary = self.rules.kind == Kind::Queue;
+        if let Some(ttl) = metadata.ttl {
+            self.shortest_ttl = Some(self.shortest_ttl.map_or(ttl, |shortest| shortest.min(ttl)));
+        }
         let wait = metadata.ttl.into_iter().chain(self.rules.message_ttl.filter(|_| is_ordinary)).min();
         let due = wait.map(|wait| time.saturating_add(wait));
         let delivery_time = metadata.delivery_time.filter(|at| *at > time && is_ordinary);

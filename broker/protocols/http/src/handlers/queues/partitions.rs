@@ -77,10 +77,11 @@ fn sum(partitioning: &Partitions, rows: Vec<QueueRow>) -> QueueRow {
     whole
 }
 
-/// The backlog with the more urgent cause, the older message of both, and the sums of the withheld messages.
+/// The backlog with the more urgent cause, the older message and the shorter TTL of both, and the sums of the withheld messages.
 fn worse(one: Backlog, other: &Backlog) -> Backlog {
     let urgency = |it: &Backlog| (it.needs_attention, it.cause.map(Reverse));
     let oldest_message_age = one.oldest_message_age.into_iter().chain(other.oldest_message_age).reduce(f64::max);
+    let shortest_message_ttl = one.shortest_message_ttl.into_iter().chain(other.shortest_message_ttl).reduce(f64::min);
     let consumer_capacity = one.consumer_capacity.min(other.consumer_capacity);
     let withheld = Withheld {
         retrying: one.withheld.retrying + other.withheld.retrying,
@@ -90,6 +91,7 @@ fn worse(one: Backlog, other: &Backlog) -> Backlog {
     Backlog {
         withheld,
         oldest_message_age,
+        shortest_message_ttl,
         consumer_capacity,
         ..if urgency(other) > urgency(&one) { other.clone() } else { one }
     }

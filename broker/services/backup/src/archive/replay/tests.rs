@@ -3,14 +3,14 @@ use warren_bucket::ObjectBuilder;
 use warren_message::Message;
 use warren_replication::archive::WriterId;
 use warren_replication::message::SettleReason;
-use warren_replication::record::Layout;
+use warren_replication::record::{Edit, Layout};
 use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session, SessionKind};
 
 use super::*;
 use crate::archive::branches::{self, Branches, Cause, Gap};
 use crate::archive::manifest::Kind;
 use crate::archive::timeline::ClockErrors;
-use Step::{Ack, Copied, Elected, Merged, Publish, Restarted};
+use Step::{Ack, Copied, Elected, Merged, Publish, Removed, Restarted};
 
 const QUEUE: QueueId = QueueId(7);
 const PROCESS: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
@@ -24,8 +24,10 @@ enum Step {
     Elected(u64),
     /// The start of this epoch without that mark.
     Restarted(u64),
-    /// The placeholder of an entry that was merged while archiving was off.
-    Merged,
+    /// The placeholder of an entry that was merged while archiving was off, with the second of the run's first change.
+    Merged(Option<u64>),
+    /// A publish whose message key compaction removed before the upload.
+    Removed,
 }
 
 /// Entries with their timestamps in seconds.
@@ -41,17 +43,22 @@ fn encode(log: Log<'_>) -> Vec<Bytes> {
             (Record::Publish { session, floor: 1, runs: vec![(1, 1)] }, vec![Message::default()])
         };
         let (record, messages) = match step {
-            Publish => publish(SessionKind::Client),
+            Publish | Removed => publish(SessionKind::Client),
             Copied => publish(SessionKind::Restore),
             Elected(next) | Restarted(next) => {
                 epoch = Epoch(next);
                 (Record::EpochStart { leader: PROCESS, unclean: matches!(step, Elected(_)) }, Vec::new())
             }
-            Merged => (Record::Merged { first: Index(index), max_timestamp: 0 }, Vec::new()),
+            Merged(changed_at) => {
+                let changed_at = changed_at.map(|seconds| seconds * 1_000);
+                (Record::Merged { first: Index(index), max_timestamp: 0, changed_at }, Vec::new())
+            }
             Ack(acked) => (Record::Settle { reason: SettleReason::Acked, ranges: vec![(acked, acked)] }, Vec::new()),
         };
         let position = Position { epoch, index: Index(index) };
-        entries.push(Entry::encode(Layout::Block, position, Offset(offset), seconds * 1_000, &[record], &messages));
+        let entry = Entry::encode(Layout::Block, position, Offset(offset), seconds * 1_000, &[record], &messages);
+        let edit = if matches!(step, Removed) { Edit::Remove } else { Edit::Keep };
+        entries.push(record::edit(&entry, |_, _| edit.clone()).unwrap().unwrap_or(entry));
         offset += messages.len() as u64;
     }
     entries
@@ -122,12 +129,35 @@ async fn each_time_is_restored_from_the_branch_that_was_current() {
 
 #[tokio::test]
 async fn a_replay_that_no_checkpoint_takes_past_a_merged_entry_keeps_the_earlier_messages() {
-    let log = [(10, Publish), (20, Publish), (60, Merged), (70, Publish)];
+    let log = [(10, Publish), (20, Publish), (60, Merged(Some(40))), (70, Publish)];
     assert_restores(&log, 15, &[0]).await;
+    assert_restores(&log, 30, &[0, 1]).await;
     let gap = Some(Gap { from: 20_000, cause: Cause::NotUploaded });
-    for seconds in [30, 90] {
+    for seconds in [50, 90] {
         assert_eq!(restore(&log, 2, seconds, ClockErrors::default()).await, (vec![0, 1], gap));
     }
+}
+
+#[tokio::test]
+async fn a_merged_run_without_changes_is_no_gap() {
+    let log = [(10, Publish), (60, Merged(None)), (70, Publish)];
+    assert_restores(&log, 30, &[0]).await;
+    assert_restores(&log, 90, &[0, 1]).await;
+}
+
+#[tokio::test]
+async fn a_time_before_a_stream_was_uploaded_again_is_restored_from_the_earlier_upload() {
+    let bucket = Bucket::in_memory();
+    let earlier = upload(&bucket, 1, &[(10, Publish), (20, Publish), (30, Publish)], 2).await;
+    let earlier = Head { lacks_after: Some(40_000), ..earlier };
+    let again = upload(&bucket, 2, &[(10, Publish), (20, Removed), (30, Publish), (60, Publish)], 2).await;
+    let heads = [Head { epoch: earlier.epoch, ..again }, earlier];
+    let at = async |heads, seconds| restore_heads(&bucket, heads, seconds, ClockErrors::default()).await;
+    assert_eq!(at(&heads, 25).await, (vec![0, 1], None));
+    assert_eq!(at(&heads, 35).await, (vec![0, 1, 2], None));
+    assert_eq!(at(&heads, 50).await.1.unwrap().from, 40_000);
+    // The later upload alone lacks a record that was current at that time.
+    assert_eq!(at(&heads[..1], 35).await, (vec![0], Some(Gap { from: 10_000, cause: Cause::NotUploaded })));
 }
 
 #[tokio::test]
