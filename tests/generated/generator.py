@@ -1,9 +1,11 @@
 """Draws a plan from a seed."""
 
+import math
 from random import Random
 
 from tests.generated import settings
-from tests.generated.plan import Consumer, Machines, Plan, Publisher, Queue, Route, Shovel, Step
+from tests.generated.oracle.rules import Rules
+from tests.generated.plan import Consumer, Machines, Plan, Publisher, Queue, Route, Shovel, Step, Table
 
 # These kinds of route deliver to every bound queue.
 FAN_OUTS = ("direct", "fanout", "topic", "headers", "x-recent-history", "x-delayed-message", "amq.topic", "alternate",
@@ -33,6 +35,16 @@ COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-mess
 MESSAGES_PER_SECOND = 300
 BYTES_PER_SECOND = 2_000_000
 MAX_SECONDS = 60
+LARGEST_MESSAGE = 1_500_000
+# A frame of the stream protocol has at most 1 MiB.
+MAX_STREAM_MESSAGE = 1_000_000
+
+
+def can_block_forever(queue: Queue, policy: Table) -> bool:
+    """A classic queue rejects a message that alone exceeds its limit, so a dead letter or a shovel would wait for it forever."""
+    rules = Rules.of(queue, policy)
+    is_tiny = rules.get("max-length") == 0 or rules.keys.get("max-length-bytes", math.inf) <= LARGEST_MESSAGE
+    return queue.type == "classic" and rules.rejects and is_tiny
 
 
 class Generator:
@@ -45,6 +57,8 @@ class Generator:
         self.reach: dict[str, set[str]] = {}
         # The queue to which the operator may move each queue's messages.
         self.parking: dict[str, str] = {}
+        # These queues get only direct publishes and moves; see `can_block_forever`.
+        self.blocking: set[str] = set()
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -56,13 +70,13 @@ class Generator:
             is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]))
         self.plan.idle_queues = choice([0, 0, 0, 20, 200])
         self.plan.imports_queues = self.chance(0.15)
-        for number in reversed(range(choice([2, 5, 8, 12, 12, 24]))):
+        for number in reversed(range(choice([2, 8, 12, 12, 16, 24]))):
             self.add_queue(f"q{number}")
         for queue in self.plan.queues:
             self.add_consumers(queue)
         count = max(2, min(12, len(self.plan.queues) * self.random.randint(2, 4) // 4))
         self.plan.publishers = [self.draw_publisher(f"p{number}", count) for number in range(count)]
-        steps = [self.draw_step(ENCLOSING + COMMANDS) for _ in range(self.random.randint(3, 9))]
+        steps = [self.draw_step(ENCLOSING + COMMANDS) for _ in range(self.random.randint(4, 10))]
         self.plan.steps = [step for step in steps if step]
         return self.plan
 
@@ -75,14 +89,18 @@ class Generator:
             queue.name = f"mqtt-shared-g/{label}/#" if queue.lifetime == "mqtt-shared" else f"mqtt-subscription-{label}qos1"
         later = self.plan.queues
         dead_letters = None
-        if later and queue.type != "stream" and self.chance(0.6):
-            dead_letters = self.add_route(self.random.choice(later), self.random.choice([1, 1, 2]), for_dead_letters=True)
+        admitting = [it for it in later if it.name not in self.blocking]
+        if admitting and queue.type != "stream" and self.chance(0.6):
+            dead_letters = self.add_route(self.random.choice(admitting), self.random.choice([1, 1, 2]), for_dead_letters=True)
         settings.configure(self.random, self.plan.machines, queue, dead_letters)
+        if can_block_forever(queue, queue.policy):
+            self.blocking.add(queue.name)
         targets = list(dead_letters.queues) if dead_letters else []
         durable = [it.name for it in later if it.lifetime == "durable"]
         if durable and queue.lifetime == "durable":
-            if self.chance(0.12):
-                targets.append(self.add_shovel(queue, self.random.choice(durable)))
+            target = self.random.choice(durable)
+            if target not in self.blocking and self.chance(0.15):
+                targets.append(self.add_shovel(queue, target))
             if queue.type != "stream" and self.chance(0.5):
                 self.parking[queue.name] = self.random.choice(durable)
                 targets.append(self.parking[queue.name])
@@ -103,11 +121,12 @@ class Generator:
         reached = set(self.reach[first.name])
         for other in self.random.sample(self.plan.queues, len(self.plan.queues)):
             # A key has one first level, so it matches only one MQTT queue.
-            if len(queues) < width and not other.topic and not reached & self.reach[other.name]:
+            is_valid = not other.topic and not (for_dead_letters and other.name in self.blocking)
+            if len(queues) < width and is_valid and not reached & self.reach[other.name]:
                 queues.append(other.name)
                 reached |= self.reach[other.name]
         kinds = [*FAN_OUTS, *SINGLE_ROUTES, "default", "default"] if len(queues) == 1 else list(FAN_OUTS)
-        if for_dead_letters:
+        if for_dead_letters or self.blocking.intersection(queues):
             kinds.remove("x-delayed-message")
         kind = "amq.topic" if first.topic else kind or self.random.choice(kinds)
         name = f"r{len(self.plan.routes)}"
@@ -138,7 +157,9 @@ class Generator:
             attributes.append("key")
         if route.kind == "x-delayed-message":
             attributes.append("delay_ms")
-        sizes = choice([[20], [20, 200], [20, 200], [20, 200, 5000], [3000, 6000], [20] * 9 + [150_000], [200] * 49 + [1_500_000]])
+        sizes = choice([[20], [20, 200], [20, 200], [20, 200, 5000], [3000, 6000], [20] * 9 + [150_000], [200] * 49 + [LARGEST_MESSAGE]])
+        if protocol == "stream":
+            sizes = [min(it, MAX_STREAM_MESSAGE) for it in sizes]
         batch = choice([1, 1, 5, 20, 100])
         copies = len(route.queues) * publishers
         seconds_each = copies * max(1 / MESSAGES_PER_SECOND, sum(sizes) / len(sizes) / BYTES_PER_SECOND)
@@ -174,6 +195,8 @@ class Generator:
             return consumer
         consumer.batch = min(consumer.prefetch, choice([1, 1, 10]))
         consumer.work_time = choice([0, 0, 0.005, 0.05])
+        # MQTT requires acknowledgements in the order of the deliveries.
+        consumer.hoards = 0 if queue.topic else choice([0, 0, 0, 1, 2])
         consumer.verdicts = {"ack": 10} | {it: choice([1, 4]) for it in VERDICTS.get(protocol, []) if self.chance(0.45)}
         if protocol in VERDICTS and self.chance(0.15):
             consumer.priority = choice([1, 5])
@@ -201,7 +224,9 @@ class Generator:
             if action in ("queues move", "queues redrive"):
                 step.target = self.parking[queue.name]
             if action == "policy apply":
-                step.policy = settings.draw_policy(self.random, machines, queue, settings.structure_of(queue.policy))
+                step.policy = settings.draw_change(self.random, machines, queue)
+            if action.startswith("policy") and queue.name not in self.blocking and can_block_forever(queue, step.policy):
+                return None
         if action in ENCLOSING:
             step.duration = self.random.choice([0, 0.5, 2.5])
             if self.chance(0.6):

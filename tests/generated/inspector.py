@@ -1,5 +1,6 @@
 """Collects the cluster's reports, and has the oracle compare them with the truth."""
 
+import dataclasses
 import http.client
 import json
 import os
@@ -86,11 +87,9 @@ class Inspector:
         if any(history.may_lose(queue.name, 0) for queue in self.plan.queues) or any(len(it.nodes) > 1 for it in history.faults):
             excused.add("incidents")
         self.truth.excused_alarms = excused
-        replica_keys = ("ha-mode", "target-group-size", "initial-cluster-size", "quorum-initial-group-size")
         self.truth.redundant = {name for name in self.truth.queues if name.startswith("idle-")}
         for queue in self.plan.queues:
-            is_default = not any(it.replication or any(map(it.get, replica_keys)) for it in history.rules(queue.name))
-            if is_default and not queue.is_temporary:
+            if not queue.is_temporary and not any(it.has_mode for it in history.rules(queue.name)):
                 self.truth.redundant.add(queue.name)
 
     def collect(self) -> reports.Reports:
@@ -113,6 +112,7 @@ class Inspector:
                 return
             if time.monotonic() > deadline or any(it.rule == "alarm" for it in self.violations):
                 self.violations += [Violation("report", f"{when}: {it}") for it in errors]
+                print(json.dumps(dataclasses.asdict(found)))
                 raise Failed(f"the reports are wrong {when}")
             remedy()
             time.sleep(0.4)

@@ -97,6 +97,8 @@ class Consumer:
     # The messages that it collects before it settles them.
     batch: int = 1
     work_time: float = 0.0
+    # It keeps this many messages of each session unsettled, until it leaves or the run calms down.
+    hoards: int = 0
     # The value of the header `colour` that its selector accepts.
     colour: str | None = None
     priority: int | None = None

@@ -17,7 +17,7 @@ LIMITS: dict[str, tuple[float, list]] = {
     "overflow": (0.45, ["drop-head", "reject-publish", "reject-publish", "reject-publish-dlx"]),
     "dead-letter-strategy": (0.3, ["at-most-once", "at-least-once"]),
     "delivery-limit": (0.3, [-1, 0, 1, 3, 50]),
-    "consumer-timeout": (0.08, [HOUR_MS]),
+    "consumer-timeout": (0.12, [3000, HOUR_MS]),
     "consumer-disconnected-timeout": (0.1, [100, 3000]),
     "delayed-retry-min": (0.2, [20, 300]),
     "delayed-retry-max": (0.1, [300, 1000]),
@@ -119,14 +119,26 @@ def draw_policy(random: Random, machines: Machines, queue: Queue, structure: Tab
         return policy | {"definition": definition or {"trace": False}} | some(random, {"matching": ["warren", "rabbitmq"]})
     tables = manual.policy_tables()
     policy |= {key: value for key, value in keys.items() if key in tables["policy"]}
-    # A policy must set something.
-    policy["limits"] = {key: value for key, value in keys.items() if key in tables["limits"]} or {"consumer-timeout": HOUR_MS}
+    # A policy must set something other than the defaults.
+    policy["limits"] = {"consumer-timeout": HOUR_MS} | {key: value for key, value in keys.items() if key in tables["limits"]}
     return policy | draw_mode(random, machines)
 
 
 def structure_of(policy: Table) -> Table:
     keys = policy | policy.get("limits", {}) | policy.get("definition", {})
     return {key: keys[key] for key in STRUCTURE if key in keys}
+
+
+def can_partition(queue: Queue) -> bool:
+    return queue.type != "stream" and queue.lifetime == "durable" and "x-single-active-consumer" not in queue.arguments
+
+
+def draw_change(random: Random, machines: Machines, queue: Queue) -> Table:
+    """A policy that replaces the queue's first one, and may raise its number of partitions."""
+    structure = structure_of(queue.policy)
+    if can_partition(queue) and random.random() < 0.3:
+        structure["partitions"] = random.choice([6, 8])
+    return draw_policy(random, machines, queue, structure)
 
 
 def draw_stream_arguments(random: Random) -> Table:
@@ -156,7 +168,7 @@ def draw_structure(random: Random, queue: Queue, dead_letters: Route | None) -> 
         return parts
     if random.random() < 0.2:
         parts.append({"message-groups": True} | some(random, {"message-group-key": ["header:x-group-id"]}, 0.2))
-    if queue.lifetime == "durable" and "x-single-active-consumer" not in queue.arguments and random.random() < 0.15:
+    if can_partition(queue) and random.random() < 0.15:
         parts.append({"partitions": random.choice([2, 3, 5])})
     return parts
 

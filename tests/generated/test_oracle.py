@@ -144,10 +144,21 @@ class Publishes(OracleTest):
         self.expect(Story(full).publish(1, outcome="refused"))
         self.expect(Story(full).publish(1, outcome="refused").deliver(1, "a", 2), "refused")
 
+    def test_reject_publish_dlx_forwards_a_refused_message(self) -> None:
+        story = Story(DEAD_LETTERS | {"x-max-length": 0, "x-overflow": "reject-publish-dlx"}).publish(1, outcome="refused")
+        self.expect(story, "lost")
+        self.expect(story.deliver(1, "d", 2))
+
     def test_clients_of_surviving_nodes_stay_connected(self) -> None:
         for node, rules in (("node-1", []), ("node-2", ["disconnected"])):
             story = Story().operate("kill", 2, 4, nodes=[node])
             story.session("a", ended=3, ending="broken")
+            self.expect(story, *rules)
+
+    def test_a_consumer_timeout_does_not_fire_early(self) -> None:
+        for ended, rules in ((6, []), (4, ["disconnected"])):
+            story = Story({"x-consumer-timeout": 5000})
+            story.session("a", ended=ended, ending="broken")
             self.expect(story, *rules)
 
 
@@ -196,6 +207,12 @@ class Deliveries(OracleTest):
             story = Story({"x-delayed-retry-min": 1000}).publish(1).deliver(1, "a", 2, "nack")
             self.expect(story.deliver(1, "a", time, redelivered=True), *rules)
 
+    def test_an_expired_message_is_not_delivered(self) -> None:
+        for ttl, rules in ((1000, ["expired"]), (20_000, [])):
+            story = Story({"x-message-ttl": ttl}).publish(1)
+            story.session("a", opened=10, attached=10)
+            self.expect(story.deliver(1, "a", 11), *rules)
+
     def test_a_consumer_gets_only_what_it_selects(self) -> None:
         story = Story().publish(1, colour="red").deliver(1, "a", 2)
         for colour, rules in (("red", []), ("blue", ["selector"])):
@@ -224,6 +241,12 @@ class Order(OracleTest):
     def test_only_a_priority_overtakes(self) -> None:
         for arguments, rules in (({}, ["order"]), ({"x-max-priority": 5}, [])):
             self.expect(Story(arguments).publish(1).publish(2, priority=5).deliver(2, "a", 3).deliver(1, "a", 4), *rules)
+
+    def test_a_backlog_is_delivered_by_priority(self) -> None:
+        for highest, rules in ((5, ["priority"]), (1, [])):
+            story = Story({"x-max-priority": highest}).publish(1, priority=1).publish(2, priority=5)
+            story.session("final-q", opened=3, attached=3)
+            self.expect(story.deliver(1, "final-q", 4).deliver(2, "final-q", 5), *rules)
 
     def test_a_marked_message_may_be_late_only_beside_another_consumer(self) -> None:
         story = Story().publish(1, 2).deliver(2, "a", 3).deliver(1, "a", 4, redelivered=True)

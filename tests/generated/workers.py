@@ -161,13 +161,17 @@ class ConsumingWorker(Worker):
     def consume(self, receiver: base.Receiver, session: Session) -> None:
         """Returns when it is time to leave, possibly with unsettled messages."""
         held: list[tuple[base.Incoming, Delivery]] = []
+        hoard: list[tuple[base.Incoming, Delivery]] = []
         leaves_at = session.attached + (self.consumer.reconnect_after or NEVER)
         while not self.stopping.is_set() and (self.is_calm or time.monotonic() < leaves_at):
             incoming = receiver.receive(IDLE_SECONDS)
             if incoming:
                 delivery = self.record(session, incoming)
                 if not delivery.verdict:
-                    held.append((incoming, delivery))
+                    (hoard if len(hoard) < self.consumer.hoards else held).append((incoming, delivery))
+            if self.is_calm:
+                held[:0] = hoard
+                hoard.clear()
             if held and (not incoming or len(held) >= self.consumer.batch):
                 self.settle(receiver, held)
 

@@ -44,7 +44,10 @@ def strays(journeys: Journeys) -> Iterator[Violation]:
 
 
 def refusals(journeys: Journeys) -> Iterator[Violation]:
-    """Without a fault, only a full `reject-publish` queue refuses a publish, and it never delivers that message."""
+    """Without a fault, only a full `reject-publish` queue refuses a publish, and it never delivers that message.
+
+    With `reject-publish-dlx`, the message becomes a dead letter.
+    """
     history = journeys.history
     for message in history.messages.values():
         if message.outcome != "refused" or history.has_fault(message.sent, message.answered):
@@ -58,6 +61,11 @@ def refusals(journeys: Journeys) -> Iterator[Violation]:
             yield Violation("refused", f"{message.id} was refused although none of {queues} can have been full")
         elif all(message.id in history.by_queue[it] for it in full):
             yield Violation("refused", f"{message.id} was refused, and delivered by {sorted(full)}")
+        elif len(queues) == 1 and not message.is_resent and not history.may_lose(queues[0], message.sent):
+            copies = [it for it in journeys.stays[queues[0]][message.id].exits if it.is_copy]
+            must_forward = all(it.get("overflow") == "reject-publish-dlx" for it in history.rules(queues[0], message.sent))
+            if must_forward and not any(all(is_accounted_for(journeys, target, message.id) for target in it.targets) for it in copies):
+                yield Violation("lost", f"{message.id} was refused by {queues[0]}, but not dead-lettered")
 
 
 def unanswered(journeys: Journeys) -> Iterator[Violation]:
@@ -78,6 +86,8 @@ def unanswered(journeys: Journeys) -> Iterator[Violation]:
             has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
             if can_refuse and not has_nacks:
                 continue
+        elif history.may_time_out(session, session.ended):
+            continue
         protocol = (publisher or history.consumers[session.client]).protocol
         # These protocols report an unavailable queue or a missing lease by closing; see docs/reference/temporary-errors.md.
         if protocol not in ("amqp091", "amqp10", "stomp") and history.has_fault(session.opened, session.ended):

@@ -43,7 +43,7 @@ def is_certainly_stored(journeys: Journeys, queue: Queue, stay: Stay) -> bool:
 
 def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator[Violation]:
     stays = list(journeys.stays[queue.name].values())
-    has_copies = any(it.repeats or any(exit.repeats and exit.is_copy for exit in it.exits) for it in stays)
+    has_copies = journeys.crowds[queue.name].has_extras or any(exit.repeats and exit.is_copy for it in stays for exit in it.exits)
     # A resent publish or dead letter is counted, but is no message of its own.
     removed = {reason: count for reason, count in census.removed.items() if reason != "repeated"}
     has_temporary_target = any(journeys.history.plan.queue(target).is_temporary

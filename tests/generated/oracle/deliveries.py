@@ -4,13 +4,15 @@ import collections
 import itertools
 from collections.abc import Iterator
 
-from tests.generated.ledger import Delivery
+from tests.generated.ledger import NEVER, Delivery
 from tests.generated.oracle.history import REMOVING, History, Violation
 from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
 from tests.generated.plan import Queue
 
 # An `x-cache-ttl` of at least this length outlasts a run.
 LONG_CACHE_MS = 600_000
+# A message with a TTL of 0 may still go to a consumer that arrives with it.
+EXPIRY_SLACK = 1.0
 
 
 def single_copies(journeys: Journeys) -> Iterator[tuple[Queue, list[Delivery]]]:
@@ -83,6 +85,20 @@ def retries(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("early", f"{queue.name} delivered {later.message} {later.time - earlier.settled:.3f} s after its requeue")
 
 
+def expiries(journeys: Journeys) -> Iterator[Violation]:
+    """A message expires on time. A client can read late, so only a session that began after the expiry proves the contrary."""
+    history = journeys.history
+    for queue, deliveries in single_copies(journeys):
+        stay = journeys.stays[queue.name][deliveries[0].message]
+        message = stay.message
+        lifetime = max(NEVER if it.max_age is None else it.max_age for it in history.rules(queue.name, message.sent))
+        if message.ttl_ms is not None:
+            lifetime = min(lifetime, message.ttl_ms / 1000)
+        # MQTT resends a message even if it has expired.
+        if not queue.topic and history.sessions[deliveries[-1].session].opened > stay.arrived_by + lifetime + EXPIRY_SLACK:
+            yield Violation("expired", f"{queue.name} delivered {message.id} to {deliveries[-1].session} after its TTL of {lifetime} s")
+
+
 def pauses(journeys: Journeys) -> Iterator[Violation]:
     """A paused queue delivers nothing. Only messages that were published during the pause cannot have been on their way."""
     history = journeys.history
@@ -126,4 +142,4 @@ def single_active_consumers(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} while {active.id} was active")
 
 
-CHECKS = (duplicates, duplicate_keys, retries, pauses, prefetches, single_active_consumers)
+CHECKS = (duplicates, duplicate_keys, retries, expiries, pauses, prefetches, single_active_consumers)

@@ -75,11 +75,19 @@ class History:
 
     def may_lose(self, queue: str, since: float) -> bool:
         """Whether an unclean takeover may have undone what happened since that time."""
-        return self.has_fault(since) and any(it.allows_unclean_takeover for it in self.rules(queue))
+        # A non-durable queue that a policy replicates has a memory plan (REPLICATION.md §5.7).
+        is_transient = self.plan.queue(queue).lifetime == "transient"
+        is_lossy = any(it.allows_unclean_takeover or (is_transient and it.has_mode) for it in self.rules(queue))
+        return is_lossy and self.has_fault(since)
+
+    def may_time_out(self, session: Session, time: float) -> bool:
+        """Whether a consumer timeout may have ended the session by then. A client reads the notice after its waiting deliveries."""
+        return any(session.opened + it.consumer_timeout <= time for it in self.rules(self.consumer(session.id).queue, session.opened))
 
     def is_disturbed(self, session: Session, start: float, end: float) -> bool:
         """Whether the broker may have taken the session's messages back without its knowledge."""
-        return self.has_fault(start, end, session.node) or (session.ending == "broken" and session.ended <= self.horizon(end))
+        is_broken = session.ending == "broken" and session.ended <= self.horizon(end)
+        return is_broken or self.has_fault(start, end, session.node) or self.may_time_out(session, end)
 
     def is_certain(self, delivery: Delivery) -> bool:
         """Whether the delivery's verdict must have taken effect."""
@@ -87,7 +95,7 @@ class History:
             return False
         session = self.sessions[delivery.session]
         horizon = self.horizon(delivery.settled)
-        if session.ending != "closed" and session.ended <= horizon:
+        if (session.ending != "closed" and session.ended <= horizon) or self.may_time_out(session, horizon):
             return False
         # The delivery may have waited in the client since before a fault.
         is_faulty = self.has_fault(delivery.time - COMMIT_SECONDS, horizon, session.node)

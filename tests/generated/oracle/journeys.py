@@ -54,13 +54,14 @@ class Stay:
 class Crowd:
     """The other messages of a queue, which may push one out or replace it."""
 
-    def __init__(self, queue: Queue, stays: list[Stay]) -> None:
+    def __init__(self, queue: Queue, stays: list[Stay], has_markers: bool) -> None:
         stays = sorted(stays, key=lambda it: it.arrived_by)
         self.arrivals = [it.arrived_by for it in stays]
         self.bytes_before = [0, *itertools.accumulate(it.message.size + METADATA_BYTES for it in stays)]
         has_priorities = queue.type == "quorum" and any(it.message.priority is not None for it in stays)
         self.is_ranked = has_priorities or "x-max-priority" in queue.arguments
-        self.repeats = any(it.repeats for it in stays)
+        # The ledger has no count of a message's copies, or of the markers and aborted records of Kafka's transactions.
+        self.has_extras = has_markers or any(it.repeats for it in stays)
         # A move never pushes a message out.
         self.pushes = any(it.ways != {"move"} for it in stays)
         self.by_key: dict[str | None, list[Stay]] = collections.defaultdict(list)
@@ -72,7 +73,7 @@ class Crowd:
         first = 0 if self.is_ranked else bisect.bisect_left(self.arrivals, since)
         too_many = len(self.arrivals) - first > rules.keys.get("max-length", NEVER)
         too_large = self.bytes_before[-1] - self.bytes_before[first] > rules.keys.get("max-length-bytes", NEVER)
-        return too_many or too_large or self.repeats
+        return too_many or too_large or self.has_extras
 
     def has_successor(self, message: Message) -> bool:
         """Whether another message with the same key may be newer."""
@@ -94,7 +95,9 @@ class Journeys:
                 for queue in history.publishers[message.publisher].route.queues:
                     self.arrive(queue, message, "delay" if message.delay_ms else "publish", repeats=False)
         for queue in history.plan.queues:
-            self.crowds[queue.name] = Crowd(queue, list(self.stays[queue.name].values()))
+            has_markers = any(it.protocol == "kafka" and it.style == "transaction" and queue.name in it.route.queues
+                              for it in history.plan.publishers)
+            self.crowds[queue.name] = Crowd(queue, list(self.stays[queue.name].values()), has_markers)
             for stay in self.stays[queue.name].values():
                 self.leave(queue, stay)
 
@@ -103,6 +106,9 @@ class Journeys:
         stay.ways.add(way)
         # A queue that was declared again, or has lost its log, does not recognize a numbered publish.
         forgets = self.history.plan.queue(queue).is_temporary or self.history.may_lose(queue, message.sent)
+        # A repeat across a raise of the number of partitions can reach another partition.
+        is_raised = len({it.get("partitions") for it in self.history.rules(queue, message.sent)}) > 1
+        forgets |= is_raised and (message.is_resent or self.history.has_fault(message.sent))
         stay.repeats |= repeats or queue in self.replayed or (forgets and (message.is_resent or way != "publish"))
 
     def leave(self, queue: Queue, stay: Stay) -> None:
@@ -123,9 +129,10 @@ class Journeys:
     def shovel_repeats(self, source: str, since: float) -> bool:
         """A shovel delivers at least once after a failure, a move to another node, or its deletion."""
         causes = ("shovel delete", "queues rebalance", "node drain", "disconnect", "policy apply", "policy delete", "policy primary")
+        can_time_out = any(self.history.ledger.end - since >= it.consumer_timeout for it in self.history.rules(source))
         # A stream's shovel stores its position every five seconds, and loses it when it is deleted.
         since = -NEVER if self.history.plan.queue(source).type == "stream" else since
-        return any(it.end >= since and (it.nodes or it.action in causes) for it in self.history.ledger.operations)
+        return can_time_out or any(it.end >= since and (it.nodes or it.action in causes) for it in self.history.ledger.operations)
 
     def stream_exits(self, queue: Queue, stay: Stay) -> Iterator[Exit]:
         history = self.history
@@ -154,6 +161,9 @@ class Journeys:
         for move in history.operations(queue.name, "queues move", "queues redrive"):
             if (move.end >= message.sent or not move.succeeded) and (move.messages is None or message.id in move.messages):
                 yield Exit("moved", [move.target], "move", repeats=not move.succeeded or history.has_fault(move.start, move.end))
+        # A consumer that holds a deleted message may still settle it.
+        if any(message.id in it.messages for it in history.operations(queue.name, "queues delete-messages") if it.messages):
+            yield Exit("purged")
         if "ack" in verdicts:
             yield Exit("acknowledged")
         if queue.is_temporary and self.may_be_deleted(queue, stay):
@@ -184,9 +194,8 @@ class Journeys:
             is_shared_key = message.key and (len(crowd.by_key[message.key]) > 1 or stay.repeats)
             if rules.get("message-deduplication") and is_shared_key and stay.ways & {"publish", "delay", "shovel"}:
                 yield Exit("duplicate")
-        for purge in history.operations(queue.name, "queues purge", "queues delete-messages"):
-            if (purge.end >= message.sent or not purge.succeeded) and (purge.messages is None or message.id in purge.messages):
-                yield Exit("purged")
+        if any(it.end >= message.sent or not it.succeeded for it in history.operations(queue.name, "queues purge")):
+            yield Exit("purged")
         if queue.name in history.shovels:
             yield Exit("acknowledged", [history.shovels[queue.name]], "shovel", self.shovel_repeats(queue.name, message.sent))
         if self.may_miss_no_ack_consumer(queue, stay):

@@ -79,6 +79,23 @@ def publish_order(journeys: Journeys) -> Iterator[Violation]:
                 latest[lane] = stay.message
 
 
+def priority_order(journeys: Journeys) -> Iterator[Violation]:
+    """A classic queue delivers strictly by priority. Only the final reader is sure to begin after all direct publishes."""
+    history = journeys.history
+    for queue in history.plan.queues:
+        highest = queue.arguments.get("x-max-priority")
+        if not highest or any(it.has_groups or it.is_partitioned for it in history.rules(queue.name)):
+            continue
+        for session in history.readers[queue.name]:
+            if session.client != final_reader(queue).name:
+                continue
+            stays = [journeys.stays[queue.name].get(it.message) for it in history.by_session.get(session.id, [])]
+            messages = [it.message for it in stays if it and it.arrived_by < session.opened and it.message.priority is not None]
+            for earlier, later in itertools.pairwise(messages):
+                if min(earlier.priority, highest) < min(later.priority, highest):
+                    yield Violation("priority", f"{queue.name} delivered {earlier.id} before {later.id}, whose priority is higher")
+
+
 def group_order(journeys: Journeys) -> Iterator[Violation]:
     """A message is delivered only when all earlier messages of its group have left; see docs/applications/message-groups.md."""
     history = journeys.history
@@ -126,4 +143,4 @@ def stream_logs(journeys: Journeys) -> Iterator[Violation]:
                     break
 
 
-CHECKS = (publish_order, group_order, stream_logs)
+CHECKS = (publish_order, priority_order, group_order, stream_logs)

@@ -1,5 +1,6 @@
 """The settings that are in effect for a queue, by the precedence in docs/reference/policy-keys.md."""
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
@@ -89,6 +90,11 @@ class Rules:
         return self.keys["message-ttl"] / 1000 if "message-ttl" in self.keys else None
 
     @property
+    def consumer_timeout(self) -> float:
+        """In seconds. The node's default is longer than any run."""
+        return self.keys.get("consumer-timeout", math.inf) / 1000
+
+    @property
     def is_partitioned(self) -> bool:
         return "partitions" in self.keys
 
@@ -104,6 +110,12 @@ class Rules:
     def colour(self) -> str | None:
         """The only colour that the queue stores."""
         return self.keys["selector"].split("'")[1] if "selector" in self.keys else None
+
+    @property
+    def has_mode(self) -> bool:
+        """Whether the policy or an argument decides about the replicas."""
+        keys = ("ha-mode", "target-group-size", "initial-cluster-size", "quorum-initial-group-size")
+        return bool(self.replication) or any(key in self.keys for key in keys)
 
     @property
     def is_async(self) -> bool:
