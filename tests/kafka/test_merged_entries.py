@@ -102,6 +102,32 @@ class MergedEntries(unittest.TestCase):
                 cluster.nodes[0].warren("restore", *restore)
                 self.assert_complete(cluster)
 
+    def test_a_later_backup_does_not_commit_what_an_earlier_one_has_of_an_aborted_transaction(self) -> None:
+        directory = self.enterContext(tempfile.TemporaryDirectory(prefix="warren-merged-"))
+        backups = [f"{directory}/earlier", f"{directory}/later"]
+        with KafkaCluster(LONG_LEASE, nodes=1) as cluster:
+            node = cluster.nodes[0]
+            self.declare(cluster)
+            cluster.produce("state", [{"key": "permanent", "value": "first"}])
+            producer = Producer(cluster.config({"transactional.id": "changelog"}))
+            producer.init_transactions(TIMEOUT)
+            for number, end in enumerate([producer.abort_transaction] * 2 + [producer.commit_transaction] * 2):
+                producer.begin_transaction()
+                producer.produce("state", key="aborted" if number < 2 else "changing", value=str(number))
+                producer.flush(TIMEOUT)
+                if number == 0:
+                    node.warren("backup", backups[0])
+                end(TIMEOUT)
+            self.assertIn("aborted-transactions", node.text("/metrics"))
+            eventually("expired", lambda: "aborted-transactions" not in node.text("/metrics"), 2 * TIMEOUT, interval=1)
+            node.warren("backup", backups[1])
+
+        with KafkaCluster(LONG_LEASE, nodes=1) as cluster:
+            for backup in backups:
+                cluster.nodes[0].warren("restore", backup)
+            records = read_to_end(cluster.config(), "state")
+            self.assertEqual([(it.key(), it.value()) for it in records], [(b"permanent", b"first"), (b"changing", b"3")])
+
     def test_the_entries_of_an_outage_are_merged_when_the_replica_has_returned(self) -> None:
         with KafkaCluster(LONG_LEASE, "replication.checkpoint=8KiB") as cluster:
             self.declare(cluster)

@@ -240,8 +240,14 @@ def compacted_keys(entry: Entry, names: list[str]) -> None:
 
 @workload(900, 200, create_compacted)
 def compacted_transactions(entry: Entry, names: list[str]) -> None:
-    """Transactions that overwrite one key behind a permanent one, as in a changelog of Kafka Streams. Every other one aborts."""
+    """Transactions that overwrite one key behind a permanent one, as in a changelog of Kafka Streams. A few producers abort as many."""
     with connected(entry, CONNECTIONS) as clients:
         producers = initialize(clients, names)
         write_in_transactions(entry, clients, producers, wire.record(0, key=b"overwritten"))
-        call(clients, Request.END_TXN, [it.encode() + b"\1" for it in producers[::2]] + [it.encode() + b"\0" for it in producers[1::2]])
+        call(clients, Request.END_TXN, [it.encode() + b"\1" for it in producers])
+        # The stream keeps one abort marker for each producer that it remembers.
+        aborting = names[:CONNECTIONS]
+        for _ in range(len(names) // len(aborting)):
+            producers = initialize(clients, aborting)
+            write_in_transactions(entry, clients, producers, wire.record(0, key=b"overwritten"))
+            call(clients, Request.END_TXN, [it.encode() + b"\0" for it in producers])

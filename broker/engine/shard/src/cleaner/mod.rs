@@ -3,6 +3,7 @@
 //!
 //! Progress is not stored. After a restart, the replica scans its whole log again.
 
+mod aborts;
 mod pass;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

@@ -17,6 +17,7 @@ use warren_replication::record::{self, Edit};
 use warren_replication::replica::Replica;
 use warren_replication::types::{Index, Offset};
 
+use super::aborts::AbortMarkers;
 use super::{Clean, Features};
 use crate::dedup_keys::hash;
 use crate::leader::Log;
@@ -93,6 +94,9 @@ pub(super) struct Pass {
     expired: Offset,
     /// The producers with a batch that stays, and whose marker has not been examined yet.
     awaits_marker: FxHashSet<u64>,
+    abort_markers: AbortMarkers,
+    /// Whether an expired abort marker has stayed so far.
+    has_kept_abort: bool,
     features: Features,
     remains: Remains,
     outcome: Outcome,
@@ -151,6 +155,8 @@ impl Pass {
             offsets: FxHashMap::default(),
             expired,
             awaits_marker: FxHashSet::default(),
+            abort_markers: AbortMarkers::default(),
+            has_kept_abort: false,
             features,
             remains: Remains::default(),
             outcome: Outcome { clean, ..Outcome::default() },
@@ -205,6 +211,9 @@ impl Pass {
         if !is_valid || matches!(progress, Progress::Failed) {
             return Progress::Failed;
         }
+        if self.rewrites_from.is_some() && !self.outcome.is_full {
+            self.abort_markers.finish(log.replica.queue_state());
+        }
         if !examined.is_empty() {
             self.has_rewritten |= log.replica.rewrite(log.clock, examined, log.actions);
         }
@@ -247,6 +256,7 @@ impl Pass {
                 break;
             }
             for (offset, message) in record::messages(entry).ok()? {
+                self.abort_markers.visit(offset, &message, self.expired);
                 if self.read.is_aborted(offset, &message) == Some(false) {
                     // Records that cannot be read supersede nothing.
                     let _ = codec.visit_keys(&message, &mut |nth, key, _| {
@@ -295,7 +305,7 @@ impl Pass {
         Some(if self.next > self.last { Progress::Done(outcome) } else { Progress::Continues })
     }
 
-    /// A marker expires like a tombstone, once its transaction has no data left.
+    /// A marker expires like a tombstone, once its transaction has no data left. Some abort markers stay (`aborts`).
     fn edit_marker(&mut self, offset: Offset, marker: &Message) -> Edit {
         let has_data = marker.envelope.transaction().is_none_or(|it| self.awaits_marker.remove(&it.producer));
         let is_kept_abort = self.read.aborted.contains(&offset) && !self.features.expires_aborts;
@@ -306,6 +316,13 @@ impl Pass {
             self.outcome.has_tombstones = true;
             return Edit::Keep;
         }
+        let is_abort = marker.envelope.transaction().is_some_and(|it| it.part == Part::Abort);
+        if is_abort && !self.abort_markers.is_redundant(offset) {
+            self.has_kept_abort = true;
+            return Edit::Keep;
+        }
+        // Without this commit marker, the next pass may find an earlier abort marker redundant.
+        self.outcome.has_tombstones |= self.has_kept_abort && !is_abort;
         self.read.removes_tombstones = true;
         Edit::Remove
     }
