@@ -10,6 +10,7 @@ import urllib.parse
 from tests.amqp10.cases import attempt, bodies, declare, filled, take
 from tests.amqp10.harness import Broker
 from tests.amqp10.wire import long, message, symbolic, timestamp
+from tests.support import amqp
 from tests.support.cluster import Cluster, eventually, in_sync
 from tests.support.tokens import token, trust_tokens
 
@@ -57,6 +58,17 @@ class Server(unittest.TestCase):
         self.assertEqual(client.request("PUT", "/auth/tokens", b"repeated")[0], 204)
         self.assertEqual(kept.publish(message(b"")), ["released"])
         self.assertEqual([attempt(link.closed) for link in lost], [["detach", "amqp:unauthorized-access"]] * 2)
+
+    def test_a_released_message_is_redelivered_for_amqp_091(self):
+        address = declare(self.client, "released")
+        self.client.sender(address).publish(message(b"fetched"), message(b"consumed"))
+        receiver = self.client.receiver(address, 2)
+        for delivery in [receiver.receive(), receiver.receive()]:
+            self.client.settle("released", delivery.id)
+        receiver.detach()
+        channel = self.broker.channel()
+        deliveries = [amqp.get(channel, "released"), *amqp.take(channel, "released", 1)]
+        self.assertEqual([method.redelivered for method, _, _ in deliveries], [True, True])
 
     def test_a_closed_window_stops_transfers_and_its_links_take_turns(self):
         narrow = self.broker.connect(window=0)

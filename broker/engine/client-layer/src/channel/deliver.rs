@@ -65,6 +65,7 @@ impl Channel {
             self.count(ctx, |counters| counters.got_nothing += 1);
             return sink.reply(Reply::Fetched(None));
         };
+        let redelivered = sink.is_redelivered(&message, redelivered);
         sink.prepare(&mut message, delivery_count, &mut self.scratch);
         self.add_sent_time(sink, &mut message);
         let tag = if no_ack {

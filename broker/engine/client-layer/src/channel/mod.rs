@@ -273,6 +273,7 @@ impl Channel {
             }
             ToChannel::Missed(queue, ranges) => self.on_missed(ctx, sink, queue, &ranges),
             ToChannel::Deliver { queue, consumer, offset, floor, redelivered, reservation, count, mut message } => {
+                let redelivered = sink.is_redelivered(&message, redelivered);
                 if self.marks_origins {
                     // A reserved message is identified by the number of its reservation (REPLICATION.md §4.9).
                     let (number, lowest) =

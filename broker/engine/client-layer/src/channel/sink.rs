@@ -1,6 +1,7 @@
 //! The output of a channel.
 
 use bytes::BytesMut;
+use warren_convert::view::counts::Counts;
 use warren_convert::view::delivery;
 use warren_fields::ShortStr;
 use warren_message::Message;
@@ -20,6 +21,13 @@ pub trait Sink {
     #[inline]
     fn prepare(&self, message: &mut Message, count: Option<u32>, scratch: &mut BytesMut) {
         delivery::prepare(message, count, scratch);
+    }
+
+    /// Whether a stored message counts as redelivered, given its queue's flag. The queue does not count the releases of
+    /// AMQP 1.0, so by default they set the flag here.
+    #[inline]
+    fn is_redelivered(&self, message: &Message, is_flagged: bool) -> bool {
+        is_flagged || Counts::of(&message.properties).releases > 0
     }
 
     /// Adds the offset to a prepared message of a stream. The default is the header `x-stream-offset`.

@@ -62,6 +62,12 @@ impl Sink for Encoder<'_> {
     #[inline]
     fn prepare(&self, _: &mut Message, _: Option<u32>, _: &mut BytesMut) {}
 
+    /// The consumer reports releases apart from failed deliveries.
+    #[inline]
+    fn is_redelivered(&self, _: &Message, is_flagged: bool) -> bool {
+        is_flagged
+    }
+
     fn delivers_properties(&self) -> bool {
         false
     }
