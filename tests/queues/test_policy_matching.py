@@ -36,6 +36,13 @@ class Matching(SharedClusterTest):
         self.assertIn("is skipped because RabbitMQ's quorum queues lack the key `queue-mode`", explanation)
         self.assertIn("Warren's rule for matching would not skip policy 'lazy'", explanation)
 
+    def test_an_import_declares_a_queue_on_other_nodes_than_the_importing_one(self):
+        others = [node.name for node in self.cluster.others(self.node)]
+        policy = self.policy("elsewhere", "^elsewhere$", {"ha-mode": "nodes", "ha-params": others})
+        self.node.put("/api/policies/%2F/elsewhere", policy)
+        self.node.put("/api/definitions", {"queues": [{"vhost": "/", "name": "elsewhere", "durable": True}]}, "POST")
+        self.assertIn(self.cluster.leader_of("elsewhere").name, others)
+
     def test_a_policy_for_warren_applies_and_names_the_disagreement(self):
         self.declare("own")
         policy = self.policy("own", "^own$", {"max-length": 3, "delivery-limit": 5, "max-age": "1h"})

@@ -24,6 +24,7 @@ use warren_broker::monitoring::events;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::{Matching, Policy};
+use warren_replication::types::Process;
 use warren_service::Cluster;
 
 use crate::error::{ImportError, InputError};
@@ -98,6 +99,8 @@ pub struct Import {
     policies: BTreeMap<ParameterKey, (Policy, Option<String>)>,
     /// The owner as whom queues and exchanges are declared.
     owner: Owner,
+    /// The processes that the trial may place replicas on.
+    live: Vec<Process>,
     cluster: String,
     only: Option<String>,
     /// Warren exported the file, so its patterns and queue types mean what they mean here.
@@ -137,6 +140,7 @@ impl Import {
             written: BTreeSet::new(),
             policies: BTreeMap::new(),
             owner,
+            live: cluster.live(),
             cluster: cluster.configured_name().to_owned(),
             only: only.map(str::to_owned),
             is_own_export,

@@ -68,7 +68,7 @@ impl Import {
             internal: body.flag("internal"),
             arguments: arguments::from_json(&body.object("arguments"))?,
             owner: self.owner,
-            live: vec![self.owner.process],
+            live: self.live.clone(),
         };
         self.stage(location, Command::DeclareExchange(declare));
         Ok(())
@@ -93,7 +93,7 @@ impl Import {
             auto_delete: body.flag("auto_delete"),
             arguments: arguments::from_json(&given)?,
             owner: self.owner,
-            live: vec![self.owner.process],
+            live: self.live.clone(),
         };
         if type_of(&declare) != "classic" && (!declare.durable || declare.auto_delete) {
             let kind = type_of(&declare);
