@@ -34,6 +34,9 @@ pub(crate) const MARGIN: Duration = Duration::from_millis(10);
 /// The election timeout starts at `MIN_TIMEOUT` and doubles after each failed election, up to `MAX_TIMEOUT`.
 const MIN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_TIMEOUT: Duration = Duration::from_secs(3);
+/// The writes that follow each other between a candidate's vote and its first entry as the leader: a voter's vote, the
+/// record of the result on both nodes, and the entry.
+const WRITES_PER_ELECTION: u32 = 4;
 /// The additional delay after a voter has rejected this node because of its shorter log.
 const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
 /// An impaired node leaves the election to the others for this long.
@@ -58,6 +61,8 @@ struct Observation {
     last_contact: Instant,
     /// See [`crate::delays`].
     allowance: Duration,
+    /// How long a write to this node's disk takes. Without a leader, no lease shows that the disks are slow.
+    write_time: Duration,
     /// Whether a voter has rejected this node because of its shorter log since the last poll.
     log_is_behind: bool,
 }
@@ -138,7 +143,8 @@ impl ElectionTimer {
         }
         let last_led = self.led && observed.vote.1 == observed.me && observed.has_quorum;
         // A vote takes one round trip, and the allowance covers four.
-        let votes_due = self.voted + self.election_timeout() + observed.allowance / 4;
+        let writes = WRITES_PER_ELECTION * observed.write_time.min(MAX_TIMEOUT);
+        let votes_due = self.voted + self.election_timeout() + observed.allowance / 4 + writes;
         let earliest = match observed.leader {
             Some(leader) => {
                 let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
@@ -207,6 +213,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let has_quorum = core.sees_majority();
+        let write_time = Duration::from_micros(core.own_report().sync.unwrap_or(0));
         let observed = {
             let metrics = metrics.borrow_and_update();
             let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
@@ -221,6 +228,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 vote: (metrics.vote.leader_id.term, NodeId(metrics.vote.leader_id.node_id)),
                 last_contact: core.liveness.last_leader_contact(),
                 allowance: core.delays.allowance(),
+                write_time,
                 log_is_behind: core.log_is_behind.swap(false, Ordering::Relaxed),
             }
         };

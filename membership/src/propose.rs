@@ -223,7 +223,12 @@ impl Core {
         };
         let mut metrics = raft.server_metrics();
         let before = metrics.borrow_and_update().current_leader;
-        let moved = metrics.wait_for(|metrics| metrics.current_leader != before);
+        let moved = async {
+            if metrics.wait_for(|metrics| metrics.current_leader != before).await.is_err() {
+                // Raft has stopped. Returning early would make the caller retry in a busy loop.
+                std::future::pending::<()>().await;
+            }
+        };
         // The caller retries in either case.
         let _ = tokio::time::timeout(at_most, moved).await;
     }

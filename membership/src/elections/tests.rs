@@ -46,6 +46,7 @@ impl World {
             vote: (self.term, self.leader.unwrap_or(ME)),
             last_contact: at(self.last_contact),
             allowance: Duration::ZERO,
+            write_time: Duration::ZERO,
             log_is_behind: false,
         };
         self.timer.poll(&observed)
@@ -214,6 +215,7 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
                 vote: voter.vote,
                 last_contact: began,
                 allowance: Duration::ZERO,
+                write_time: Duration::ZERO,
                 log_is_behind: std::mem::take(&mut voter.log_is_behind),
             };
             if voter.timer.poll(&observed) == Next::Campaign {
