@@ -2,6 +2,7 @@
 //! outlives a suspension (§6.7). Message ages use the cluster's time (§6.12), which is the system clock unless the other
 //! nodes contradict that.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,9 +14,20 @@ use warren_replication::types::{CLOCK_TOLERANCE, Clock, Moment};
 /// The current time on the protocol's clock.
 #[must_use]
 pub fn now() -> Moment {
+    if let Some(simulated) = SIMULATED.get() {
+        return simulated();
+    }
     let time = clock_gettime(ClockId::Boottime);
     let micros = time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000;
     Moment(micros)
+}
+
+static SIMULATED: OnceLock<fn() -> Moment> = OnceLock::new();
+
+/// Replaces [`now`] for this whole process, from the first call on. A simulation can intercept the other clocks in the C
+/// library, which this one bypasses.
+pub fn simulate(now: fn() -> Moment) {
+    SIMULATED.get_or_init(|| now);
 }
 
 /// The cluster's time minus [`now`], in microseconds; 0 until a node has set it. A jump of the system clock thus has no

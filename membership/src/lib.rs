@@ -144,14 +144,24 @@ impl Membership {
     /// # Errors
     /// If the address is in use or the store fails.
     pub fn open(config: MembershipConfig, database: Arc<Database>) -> Result<Self, MembershipError> {
-        let (runtime, core, prepared) = start::prepare(config, database)?;
-        let inner = Inner {
-            core,
-            handle: runtime.handle().clone(),
-            runtime: Mutex::new(Some(runtime)),
-            prepared: Mutex::new(Some(prepared)),
-        };
-        Ok(Self { inner: Arc::new(inner) })
+        let (core, prepared) = start::prepare(config, database)?;
+        // Created last: an error above would drop it inside the caller's runtime, which panics.
+        let runtime = runtime::build().map_err(|error| MembershipError::Listen { address: core.address, error })?;
+        Ok(Self::new(core, prepared, runtime.handle().clone(), Some(runtime)))
+    }
+
+    /// Like [`Self::open`], but all tasks run on the caller's runtime, and end only with it. A simulation drives that runtime.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_on(handle: Handle, config: MembershipConfig, database: Arc<Database>) -> Result<Self, MembershipError> {
+        let (core, prepared) = start::prepare(config, database)?;
+        Ok(Self::new(core, prepared, handle, None))
+    }
+
+    fn new(core: Arc<Core>, prepared: Prepared, handle: Handle, runtime: Option<Runtime>) -> Self {
+        let inner = Inner { core, handle, runtime: Mutex::new(runtime), prepared: Mutex::new(Some(prepared)) };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Forms, joins or rejoins the cluster, and registers this boot (§1). Returns when the local catalog has applied

@@ -4,7 +4,6 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use openraft::error::Fatal;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::Database;
@@ -43,7 +42,7 @@ pub(crate) struct Prepared {
 pub(crate) fn prepare(
     config: MembershipConfig,
     database: Arc<Database>,
-) -> Result<(Runtime, Arc<Core>, Prepared), MembershipError> {
+) -> Result<(Arc<Core>, Prepared), MembershipError> {
     let failed = |error| MembershipError::Listen { address: config.listen, error };
     let (listener, socket) = listen(config.listen).map_err(failed)?;
     let listen = listener.local_addr().map_err(failed)?;
@@ -56,9 +55,7 @@ pub(crate) fn prepare(
     let (proposals, proposed) = mpsc::channel(QUEUE_CAPACITY);
     let (writes, written) = mpsc::channel(QUEUE_CAPACITY);
     let core = Core::new(Parts { config, process, address, database, peers, proposals, writes });
-    // Created last: an error above would drop it inside the caller's runtime, which panics.
-    let runtime = crate::runtime::build().map_err(|error| MembershipError::Listen { address: listen, error })?;
-    Ok((runtime, Arc::new(core), Prepared { listener, socket, listen, proposals: proposed, writes: written }))
+    Ok((Arc::new(core), Prepared { listener, socket, listen, proposals: proposed, writes: written }))
 }
 
 /// Binds the same port for TCP and UDP.

@@ -230,6 +230,8 @@ SOAK = [
           "python", [Unittest("memory.matrix memory.publishers memory.definitions")], in_slice={"SCALE": "0.5"}),
     Suite("soak-churn", "A year of short-lived objects in every protocol leaves nothing behind (SCALE=1, OPTIONS=workloads)", "build python",
           [python('churn/run.py --scale "${SCALE:-1}"')], in_slice={"SCALE": "0.2"}),
+    Suite("membership-simulation", 'Real Raft, gossip and leases in virtual time (SEEDS=300, OPTIONS="--seed 1 --log")', "build",
+          ['tests/membership/run.sh "$@"'], in_slice={"SEEDS": "4"}),
     Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"MINUTES": "0.5"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
@@ -295,21 +297,24 @@ SOAK = [
 
 # CI runs one of these after `make test`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
 SLICES = [
-    ("clients", "new-project", "soak-fuzz"),
+    ("clients",),
+    ("new-project", "soak-fuzz"),
     ("packages", "drop-in", "docker", "deployed-drills"),
     ("soak-spring", "soak-delivery", "jms"),
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
-    ("upgrade", "soak-shared-log", "soak-chaos", "archive-restores"),
+    ("upgrade", "soak-shared-log"),
+    ("soak-chaos", "archive-restores"),
     ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
     ("soak-joining", "soak-installers", "deny", "outbox-examples", "soak-starvation"),
-    ("kafka-drill", "mqtt-drill", "mqtt-differential", "docs", "migration", "soak-panics"),
+    ("kafka-drill", "mqtt-drill", "mqtt-differential"),
+    ("docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-capacity", "archive-chaos"),
     ("outbox-databases", "soak-churn", "soak-edges"),
     ("soak-memory",),
 ]
 # These run after each slice, with the seeds of the commit.
-EVERY_SLICE = ("soak-generated",)
+EVERY_SLICE = ("soak-generated", "membership-simulation")
 
 ON_REQUEST = [
     FUZZ,

@@ -1,0 +1,14 @@
+#!/bin/bash
+# Builds and runs the membership simulation. Usage: run.sh [OPTIONS OF THE PROGRAM]
+# Without options, it replays the stored histories, and then runs SEEDS seeds that follow the time of the commit.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+# Selecting `warren` too gives the dependencies the features with which `make build` has compiled them.
+deploy/cargo.sh build --release --locked --package warren --package warren-membership-simulation --bin membership-simulation
+simulation=$CARGO_TARGET_DIR/release/membership-simulation
+if (($# > 0)); then
+    exec "$simulation" "$@"
+fi
+"$simulation" --history tests/membership/histories/*.json
+"$simulation" --first "$(git log -1 --format=%ct 2>/dev/null || echo 0)" --seeds "${SEEDS:-300}"
