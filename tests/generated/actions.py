@@ -11,7 +11,7 @@ from tests.generated.clients.base import name_in
 from tests.generated.inspector import UNAVAILABLE, Inspector, document
 from tests.generated.ledger import Operation
 from tests.generated.oracle.history import Violation
-from tests.generated.plan import Step
+from tests.generated.plan import Step, Table
 from tests.support.cluster import Node, freeze
 
 # No disk has this much free space.
@@ -36,7 +36,7 @@ class Operator:
                          "policy apply": self.change_policy, "policy delete": self.change_policy, "policy primary": self.switch_primary,
                          "disconnect": self.disconnect, "shovel delete": self.replace_shovel}
         # The policy that each queue has, or None if a failed command has left that open.
-        self.policies = {queue.name: queue.policy for queue in self.plan.queues}
+        self.policies: dict[str, Table | None] = {queue.name: queue.policy for queue in self.plan.queues}
 
     def perform(self, step: Step) -> None:
         time.sleep(step.delay)

@@ -3,6 +3,7 @@
 import os
 import pathlib
 import shutil
+from collections.abc import Callable
 
 from tests.generated.plan import Machines
 from tests.memory.limited import MIB, LimitedCluster
@@ -38,7 +39,7 @@ class PlannedCluster(LimitedCluster):
         node.stop()
         return process.wait()
 
-    def step(self, what: str, work):
+    def step(self, what: str, work: Callable[[], object]) -> object:
         """Runs the function on the caller's thread, without the report of the memory tests."""
         self.check()
         return work()

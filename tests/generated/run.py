@@ -39,7 +39,8 @@ def run_plan(plan: Plan, ledger: Ledger, directory: pathlib.Path) -> list[Violat
                 violations += Trial(plan, ledger, cluster).run()
             finally:
                 cluster.save_logs(directory)
-                (directory / "reports.txt").write_text(cluster.describe("/health", "/api/nodes", f"/api/queues?columns={QUEUE_COLUMNS}", "/api/shovels"))
+                reports = cluster.describe("/health", "/api/nodes", f"/api/queues?columns={QUEUE_COLUMNS}", "/api/shovels")
+                (directory / "reports.txt").write_text(reports)
     except Exception:
         violations.append(Violation("error", traceback.format_exc()))
     if not violations:

@@ -100,7 +100,8 @@ class ClusterReports(unittest.TestCase):
 class Explanations(unittest.TestCase):
     def errors(self, cause: str | None, age: float = 0, arguments: dict | None = None, **backlog: Any) -> list[str]:
         known = reports.Backlog([Rules.of(Queue("q", arguments=arguments or {}), {})], **backlog)
-        return list(reports.explanation_errors(known, {"cause": cause, "explanation": "", "ready": 1, "backlog": {"oldest_message_age": age}}))
+        explanation = {"cause": cause, "explanation": "", "ready": 1, "backlog": {"oldest_message_age": age}}
+        return list(reports.explanation_errors(known, explanation))
 
     def test_a_cause_must_exist(self) -> None:
         for cause in ("paused", "stuck-consumer", "blocked-group", "standby"):

@@ -84,10 +84,10 @@ def declare(plan: Plan, node: Node) -> None:
             queues.append({"name": queue.name, "arguments": queue.arguments})
         else:
             node.declare(queue.name, queue.arguments)
-    bindings = [{"source": it.exchange, "destination": queue.name, "destination_type": "queue", "routing_key": it.key, "arguments": it.arguments}
-                for queue in durable for it in bindings_of(plan, queue.name)]
-    bindings += [{"source": route.exchange, "destination": binding_of(route).exchange, "destination_type": "exchange", "routing_key": route.key}
-                 for route in plan.routes if route.kind == "chain"]
+    bindings = [{"source": it.exchange, "destination": queue.name, "destination_type": "queue", "routing_key": it.key,
+                 "arguments": it.arguments} for queue in durable for it in bindings_of(plan, queue.name)]
+    bindings += [{"source": route.exchange, "destination": binding_of(route).exchange, "destination_type": "exchange",
+                  "routing_key": route.key} for route in plan.routes if route.kind == "chain"]
     exchanges = [exchange for route in plan.routes for exchange in exchanges_of(route)]
     lasting = {"vhost": "/", "durable": True, "auto_delete": False, "arguments": {}}
     definitions = {"queues": [lasting | it for it in queues], "exchanges": [lasting | it for it in exchanges],

@@ -122,7 +122,8 @@ class Trial:
     def browse(self, queue: Queue, colour: str | None) -> list[Table]:
         """The oldest matching message, which is recorded if it is ready."""
         query = urllib.parse.urlencode({"count": 1, "truncate": 40} | ({"selector": settings.selector(colour)} if colour else {}))
-        page = eventually(f"browsed: {queue.name}", lambda: self.inspector.any_node().get(f"{topology.queue_path(queue.name)}/messages?{query}"))
+        path = f"{topology.queue_path(queue.name)}/messages?{query}"
+        page = eventually(f"browsed: {queue.name}", lambda: self.inspector.any_node().get(path))
         for message in page["messages"]:
             if message["state"] == "ready":
                 self.ledger.sightings.append(Sighting(queue.name, base.name_in(message["payload"].encode()), time.monotonic()))
@@ -136,8 +137,8 @@ class Trial:
         if queue.type == "stream":
             removes = any(it.max_age or it.drops_head or it.get("cleanup-policy") for it in rules) or history.may_lose(queue.name, 0)
             read = {it.message for it in history.by_session.get(worker.session.id, [])}
-            return removes or all(it.id in read for it in history.messages.values() if it.outcome == "confirmed" and colour in (None, it.colour)
-                                  and queue.name in history.publishers[it.publisher].route.queues)
+            routed = [it for it in history.messages.values() if queue.name in history.publishers[it.publisher].route.queues]
+            return removes or all(it.id in read for it in routed if it.outcome == "confirmed" and colour in (None, it.colour))
         has_selectors = any(it.colour for it in self.plan.consumers if it.queue == queue.name)
         if has_selectors and any(it.has_groups or it.get("single-active-consumer") for it in rules):
             return True
@@ -153,7 +154,8 @@ class Trial:
         def is_done() -> bool:
             history = History(self.plan, self.ledger)
             # Each queue is examined, because the oracle needs its sightings.
-            return all([self.has_caught_up(it, history) for it in self.consumers])  # noqa: C419
+            behind = [it for it in self.consumers if not self.has_caught_up(it, history)]
+            return not behind
 
         has_caught_up = self.await_progress(is_done, self.consumers)
         for queue in self.plan.queues:

@@ -97,14 +97,16 @@ class Sender(base.Sender):
     def properties(self, message: Message, floor: int) -> pika.BasicProperties:
         headers = base.headers_of(message, self.publisher.route.key)
         if self.publisher.style == "resend":
-            headers["x-warren-sequence"] = hashlib.sha256(self.publisher.name.encode()).digest()[:16] + struct.pack(">QQ", message.number, floor)
+            session = hashlib.sha256(self.publisher.name.encode()).digest()[:16]
+            headers["x-warren-sequence"] = session + struct.pack(">QQ", message.number, floor)
         expiration = None if message.ttl_ms is None else str(message.ttl_ms)
         return pika.BasicProperties(delivery_mode=2, headers=headers, priority=message.priority, expiration=expiration)
 
     def send(self, batch: list[Message], commits: bool) -> None:
         route = self.publisher.route
         for message in batch:
-            self.channel.basic_publish(route.exchange, route.key, base.body_of(message.id, message.size), self.properties(message, batch[0].number))
+            properties = self.properties(message, floor=batch[0].number)
+            self.channel.basic_publish(route.exchange, route.key, base.body_of(message.id, message.size), properties)
             self.published += 1
             self.unanswered[self.published] = message
         if self.publisher.style == "transaction":

@@ -38,7 +38,8 @@ class Sender(base.Sender):
             # As in Kafka, a compacted topic refuses records without a key.
             key = self.route.key if self.route.exchange else message.key or message.id
             self.producer.produce(topic, base.body_of(message.id, message.size), key,
-                                  headers=base.headers_of(message, self.route.key), on_delivery=functools.partial(self.on_delivery, message))
+                                  headers=base.headers_of(message, self.route.key),
+                                  on_delivery=functools.partial(self.on_delivery, message))
         if self.producer.flush(base.TIMEOUT):
             raise base.Broken("some records have no outcome")
         if self.is_transactional:
@@ -53,7 +54,8 @@ class Sender(base.Sender):
 
 class Receiver(base.Receiver):
     def connect(self, ports: dict[str, int]) -> None:
-        own = {"group.id": self.consumer.name, "enable.auto.commit": False, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+        own = {"group.id": self.consumer.name, "enable.auto.commit": False, "auto.offset.reset": "earliest",
+               "isolation.level": "read_committed"}
         self.kafka = confluent_kafka.Consumer(options(ports) | own)
 
     def attach(self) -> None:

@@ -117,7 +117,8 @@ class Receiver(base.Receiver):
         headers = {"prefetch-count": consumer.prefetch, "selector": consumer.colour and settings.selector(consumer.colour),
                    "x-priority": consumer.priority, "x-stream-offset": "first" if self.queue.type == "stream" else None,
                    "receipt": self.connection.receipt()}
-        self.connection.stomp.subscribe(queue_destination(self.queue.name), "s", "auto" if consumer.style == "no-ack" else "client-individual",
+        ack = "auto" if consumer.style == "no-ack" else "client-individual"
+        self.connection.stomp.subscribe(queue_destination(self.queue.name), "s", ack,
                                         headers={name: str(value) for name, value in headers.items() if value is not None})
         self.connection.await_receipts()
 

@@ -139,7 +139,7 @@ def single_active_consumers(journeys: Journeys) -> Iterator[Violation]:
             first = history.by_session[active.id][0].time
             intruding = [it for it in history.by_session[other.id] if first < it.time < active.ended]
             if intruding and not any(history.is_disturbed(it, it.opened, intruding[0].time) for it in (active, other)):
-                yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} while {active.id} was active")
+                yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} beside {active.id}")
 
 
 CHECKS = (duplicates, duplicate_keys, retries, expiries, pauses, prefetches, single_active_consumers)
