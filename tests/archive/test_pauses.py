@@ -65,12 +65,13 @@ class Pauses(unittest.TestCase):
                 restore(cluster.nodes[0], time, "--from-cluster", source)
                 self.assertEqual(values(cluster), expected)
 
-    def test_a_time_before_the_pause_stays_restorable_after_the_following_entries_were_merged(self) -> None:
+    def test_a_time_before_the_pause_stays_restorable_after_the_following_entries_were_merged_or_released(self) -> None:
         with KafkaCluster(*self.options, nodes=1) as cluster:
             node = cluster.nodes[0]
             set_archiving(node, True)
-            node.declare("poison")
-            node.publish("", "poison", [b"poison"], confirm=True)
+            for queue in "poison", "drained":
+                node.declare(queue)
+                node.publish("", queue, [b"archived"], confirm=True)
             time = archived_time(node)
 
             set_archiving(node, False)
@@ -78,7 +79,12 @@ class Pauses(unittest.TestCase):
                 for _, (delivery, _, _) in zip(range(RETURNS), channel.consume("poison", inactivity_timeout=TIMEOUT)):
                     channel.basic_reject(delivery.delivery_tag)
             eventually("merged", lambda: node.report("queues", "verify", "poison")[0]["replicas"][0]["bytes"] < 40_000)
+            node.publish("", "drained", [bytes(10_000)] * 10, confirm=True)
+            with node.channel() as channel:
+                channel.queue_purge("drained")
+            eventually("released", lambda: node.report("queues", "verify", "drained")[0]["replicas"][0]["bytes"] < 10_000)
 
             set_archiving(node, True)
+            node.publish("", "drained", [b"later"], confirm=True)
             await_restorable(node, 1)
-            self.assertIn("1 message", restore(node, time, "--check"))
+            self.assertIn("2 messages", restore(node, time, "--check"))

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::{Bucket, BucketError};
-use warren_replication::types::Epoch;
+use warren_replication::types::{Epoch, Index};
 
 use super::contents::QueueRequest;
 use super::heads::Head;
@@ -22,6 +22,8 @@ pub(super) struct Branches {
     /// The time up to which the leader of each epoch has archived its log, in milliseconds since 1970. If it has
     /// rewound its archive, this is the time of its oldest head.
     points: BTreeMap<u64, u64>,
+    /// The ends of the earlier heads that the newest one continues, and that were complete at the time, each with its point.
+    ends: Vec<(Index, u64)>,
 }
 
 impl Branches {
@@ -37,7 +39,14 @@ impl Branches {
                 abandoned.push(head.clone());
             }
         }
-        Self { abandoned, points }
+        let continued = heads.iter().skip(1).filter(|head| heads[0].continues(head));
+        let ends = continued.filter_map(|head| Some((head.end, head.lacks_after.filter(|point| *point >= time)?)));
+        Self { abandoned, points, ends: ends.collect() }
+    }
+
+    /// The time up to which the newest head's entries up to `last` are known to be complete.
+    fn point_through(&self, last: Index) -> u64 {
+        self.ends.iter().filter(|(end, _)| *end <= last).map(|(_, point)| *point).max().unwrap_or(0)
     }
 
     /// The latest point of the epochs before `end`, or of all epochs, for a replay of this head.
@@ -114,6 +123,9 @@ fn find_gap(request: &QueueRequest, head: &Head, past: &Past, fork: Option<Epoch
     let in_log = match past.ending {
         Ending::LaterEntry | Ending::Failover => None,
         Ending::UncertainTime => after(0, Cause::Clock),
+        Ending::Hole if request.head.as_ref() == Some(head) => {
+            after(request.branches.point_through(past.position().index), Cause::NotUploaded)
+        }
         Ending::Hole => after(0, Cause::NotUploaded),
         Ending::Head if fork.is_none() => {
             after(request.branches.point(head, None).max(request.complete_at), Cause::NotUploaded)

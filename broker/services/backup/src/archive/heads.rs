@@ -33,7 +33,7 @@ pub(super) struct Head {
     /// The archive may lack the changes after this time. If a page has none, the author's `confirmed_at` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lacks_after: Option<u64>,
-    /// The author's heads from before the log or the archive restarted from an earlier state, newest first.
+    /// The author's heads from before a gap, or before the log or the archive restarted from an earlier state, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) earlier: Vec<Self>,
 }
@@ -49,11 +49,13 @@ impl Head {
         self.runs.iter().any(|run| run.writer == other.writer && run.last >= other.last)
     }
 
-    /// Whether a rewind has dropped entries of this earlier head, which restores to its times still need (§7.2). The
-    /// entries up to `expired` are needed by none.
-    fn has_rewound(&self, earlier: &Self, expired: Index) -> bool {
-        let is_dropped = |last: &Run| last.last > expired && !self.has_end_of(last);
-        earlier.lacks_after > Some(0) && earlier.runs.last().is_some_and(is_dropped)
+    /// Whether restores to the times of this earlier head still need it (§7.2): a rewind has dropped its entries, or a gap
+    /// follows them. The entries up to `expired` are needed by none.
+    fn breaks_with(&self, earlier: &Self, expired: Index) -> bool {
+        let Some(last) = earlier.runs.last().filter(|last| last.last > expired) else { return false };
+        let next = self.runs.iter().find(|run| run.last > last.last);
+        let has_gap = next.is_some_and(|run| run.first > last.last.next());
+        earlier.lacks_after > Some(0) && (has_gap || !self.has_end_of(last))
     }
 
     /// Limits the time up to which the head counts as complete.
@@ -88,11 +90,8 @@ impl Observation {
         };
         let Some(mut previous) = previous else { return Some(head) };
         head.earlier = std::mem::take(&mut previous.earlier);
-        let is_new_branch = match previous.epoch == epoch {
-            true => head.has_rewound(&previous, archive.expired),
-            false => previous.epoch < self.unclean || !head.continues(&previous),
-        };
-        if is_new_branch {
+        let has_forked = previous.epoch != epoch && (previous.epoch < self.unclean || !head.continues(&previous));
+        if has_forked || head.breaks_with(&previous, archive.expired) {
             head.earlier.insert(0, previous);
             return Some(head);
         }

@@ -139,6 +139,18 @@ async fn a_replay_that_no_checkpoint_takes_past_a_merged_entry_keeps_the_earlier
 }
 
 #[tokio::test]
+async fn the_head_from_before_a_gap_shows_how_long_the_queue_was_idle() {
+    let bucket = Bucket::in_memory();
+    let whole = upload(&bucket, 1, &[(10, Publish), (50, Publish), (60, Publish)], 1).await;
+    let run = |index| Run { first: Index(index), last: Index(index), ..whole.runs[0] };
+    let before = Head { runs: vec![run(1)], end: Index(1), lacks_after: Some(40_000), ..whole.clone() };
+    let heads = [Head { runs: vec![run(1), run(3)], ..whole.clone() }, before];
+    let at = async |seconds| restore_heads(&bucket, &heads, seconds, ClockErrors::default()).await;
+    assert_eq!(at(30).await, (vec![0], None));
+    assert_eq!(at(45).await, (vec![0], Some(Gap { from: 10_000, cause: Cause::NotUploaded })));
+}
+
+#[tokio::test]
 async fn a_merged_run_without_changes_is_no_gap() {
     let log = [(10, Publish), (60, Merged(None)), (70, Publish)];
     assert_restores(&log, 30, &[0]).await;
