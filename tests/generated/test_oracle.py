@@ -229,6 +229,7 @@ class Deliveries(OracleTest):
         for prefetch, rules in ((2, []), (1, ["prefetch"])):
             story.plan.consumers[0].prefetch = prefetch
             self.expect(story, *rules)
+        self.expect(story.operate("queues delete-messages", 3.2, 3.5, queue="q", messages=["p-1"]))
 
     def test_a_single_active_consumer_keeps_its_place(self) -> None:
         for ended, rules in ((3.5, []), (END, ["single active"])):

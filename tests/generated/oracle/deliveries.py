@@ -120,7 +120,11 @@ def prefetches(journeys: Journeys) -> Iterator[Violation]:
             continue
         if any(it.is_partitioned for it in history.rules(consumer.queue)) or history.may_lose(consumer.queue, session.opened):
             continue
-        changes = sorted([(it.time, 1) for it in deliveries] + [(it.settled, -1) for it in deliveries])
+        # A message that an operator removes no longer uses the prefetch of the consumer that holds it.
+        removals = history.operations(consumer.queue, "queues move", "queues redrive", "queues delete-messages")
+        counted = [it for it in deliveries
+                   if not any(each.start <= it.settled and (each.messages is None or it.message in each.messages) for each in removals)]
+        changes = sorted([(it.time, 1) for it in counted] + [(it.settled, -1) for it in counted])
         held = max(itertools.accumulate(change for _, change in changes), default=0)
         if held > consumer.prefetch and not history.has_fault(session.opened, session.ended, session.node):
             yield Violation("prefetch", f"{name} held {held} messages of {consumer.queue} with a prefetch of {consumer.prefetch}")
