@@ -10,6 +10,7 @@ from tests.kafka.harness import KafkaCluster, read_to_end
 from tests.support.amqp import get, take
 from tests.support.cluster import LONG_LEASE, TIMEOUT, Node, NotYet, eventually
 
+COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "1", "max.compaction.lag.ms": "1"}
 RETURNS = 1_500
 TRANSACTIONS = 150
 # The few entries that remain, and up to 256 that wait for the next pass. The unmerged logs have over 100 kB and 50 kB.
@@ -32,7 +33,7 @@ def await_small_logs(node: Node) -> None:
 
 class MergedEntries(unittest.TestCase):
     def declare(self, cluster: KafkaCluster) -> None:
-        cluster.create("state", config={"cleanup.policy": "compact", "delete.retention.ms": "1", "max.compaction.lag.ms": "1"})
+        cluster.create("state", config=COMPACTED)
         cluster.nodes[0].declare("poison", {"x-queue-type": "quorum", "x-delivery-limit": 10 * RETURNS})
         cluster.leader_of("poison")
 
@@ -107,7 +108,7 @@ class MergedEntries(unittest.TestCase):
         backups = [f"{directory}/earlier", f"{directory}/later"]
         with KafkaCluster(LONG_LEASE, nodes=1) as cluster:
             node = cluster.nodes[0]
-            self.declare(cluster)
+            cluster.create("state", config=COMPACTED)
             cluster.produce("state", [{"key": "permanent", "value": "first"}])
             producer = Producer(cluster.config({"transactional.id": "changelog"}))
             producer.init_transactions(TIMEOUT)

@@ -41,7 +41,7 @@ class Matching(SharedClusterTest):
         policy = self.policy("elsewhere", "^elsewhere$", {"ha-mode": "nodes", "ha-params": others})
         self.node.put("/api/policies/%2F/elsewhere", policy)
         self.node.put("/api/definitions", {"queues": [{"vhost": "/", "name": "elsewhere", "durable": True}]}, "POST")
-        self.assertIn(self.cluster.leader_of("elsewhere").name, others)
+        self.assertIn(self.node.running_queue("elsewhere")["leader"], others)
 
     def test_a_policy_for_warren_applies_and_names_the_disagreement(self):
         self.declare("own")
