@@ -231,7 +231,7 @@ SOAK = [
     Suite("soak-churn", "A year of short-lived objects in every protocol leaves nothing behind (SCALE=1, OPTIONS=workloads)", "build python",
           [python('churn/run.py --scale "${SCALE:-1}"')], in_slice={"SCALE": "0.2"}),
     Suite("membership-simulation", 'Real Raft, gossip and leases in virtual time (SEEDS=300, OPTIONS="--seed 1 --log")', "build",
-          ['tests/membership/run.sh "$@"'], in_slice={"SEEDS": "4"}),
+          ['tests/membership-simulation/run.sh "$@"'], in_slice={"SEEDS": "4"}),
     Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),

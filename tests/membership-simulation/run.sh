@@ -10,5 +10,5 @@ simulation=$CARGO_TARGET_DIR/release/membership-simulation
 if (($# > 0)); then
     exec "$simulation" "$@"
 fi
-"$simulation" --history tests/membership/histories/*.json
+"$simulation" --history tests/membership-simulation/histories/*.json
 "$simulation" --first "$(git log -1 --format=%ct 2>/dev/null || echo 0)" --seeds "${SEEDS:-300}"
