@@ -119,8 +119,7 @@ def draw_policy(random: Random, machines: Machines, queue: Queue, structure: Tab
         return policy | {"definition": definition or {"trace": False}} | some(random, {"matching": ["warren", "rabbitmq"]})
     tables = manual.policy_tables()
     policy |= {key: value for key, value in keys.items() if key in tables["policy"]}
-    # A policy must set something other than the defaults.
-    policy["limits"] = {"consumer-timeout": HOUR_MS} | {key: value for key, value in keys.items() if key in tables["limits"]}
+    policy["limits"] = {key: value for key, value in keys.items() if key in tables["limits"]}
     return policy | draw_mode(random, machines)
 
 

@@ -81,6 +81,14 @@ fn a_policy_without_settings_has_the_defaults() {
 }
 
 #[test]
+fn limits_with_only_default_values_make_a_policy() {
+    let limits = Toml::Table(vec![("delivery-limit", Toml::Number(-1))]);
+    let table = Toml::Table(vec![("name", Toml::Text("p")), ("pattern", Toml::Text("^a")), ("limits", limits)]);
+    let policy = Policy::try_from(PolicySource::deserialize(table).unwrap()).unwrap();
+    assert_eq!(policy.limits, Limits::default());
+}
+
+#[test]
 fn replicas_are_a_number_all_or_nodes() {
     use Toml::{List, Number, Text};
     assert_eq!(mirror(vec![("replicas", Number(2))]).unwrap().replicas, Replicas::Count(2));

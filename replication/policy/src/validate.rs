@@ -68,6 +68,7 @@ impl TryFrom<PolicySource> for Policy {
             Distribution::new(source.message_groups, source.message_group_key.as_deref(), source.partitions)
                 .map_err(|(key, problem)| PolicyError::Invalid { key, problem })?;
         let has_definition = source.definition.is_some();
+        let has_limits = source.limits.is_some();
         let archiving = Archiving::new(source.archive, source.local_bytes.map(|size| size.0))
             .map_err(|(key, problem)| PolicyError::Invalid { key, problem: problem.to_owned() })?;
         let outer_key = distribution.listed().next().map(|(key, _)| key).or(archiving.map(|_| "archive"));
@@ -149,7 +150,8 @@ impl TryFrom<PolicySource> for Policy {
         {
             return invalid("operator", "an operator policy can only set limits and mirroring");
         }
-        if is_definition_empty && meaning == PolicySettings::default() {
+        // Limits with their default values still override a policy of lower priority.
+        if is_definition_empty && !has_limits && meaning == PolicySettings::default() {
             return invalid("mode", "is missing: a policy needs a `mode`, `limits`, or a `definition`");
         }
         let is_single =
