@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
+use warren_message::Producer;
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::exit::Exit;
@@ -128,10 +129,17 @@ impl StreamState {
             }
             _ => false,
         });
+        // The active site has forgotten these producers, and removed the ends of their transactions. It removes a marker only
+        // after the transaction's data, so that data must not be visible here either (§4.14).
+        let abort = |name: &&Bytes| {
+            let first = producers.get(name)?.open_since()?;
+            Some(Note::Aborted { producer: Producer::number_of(name)?, first, marker: Offset(self.next.0 - 1) })
+        };
+        let aborts: Vec<Note> = extra_producers.iter().filter_map(abort).collect();
         let removed = extra_producers.into_iter().map(|name| Note::Producer { name: name.clone(), state: None });
         let removed = removed
             .chain(extra_positions.into_iter().map(|name| Note::Position { name: name.clone(), position: None }));
-        let notes = removed.chain(changed).map(Proposal::Note);
+        let notes = aborts.into_iter().chain(removed).chain(changed).map(Proposal::Note);
         [Proposal::SkipTo(self.next)].into_iter().chain(notes).chain([Proposal::Flush]).collect()
     }
 

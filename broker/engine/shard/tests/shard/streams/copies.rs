@@ -1,7 +1,11 @@
 //! Messages that a restore or a former active site copies into the stream.
 
-use warren_message::{History, Origin, RemoteQueue};
+use warren_message::{Envelope, History, Origin, Part, RemoteQueue, Transactional};
 use warren_queue::{FORMAT_4, StreamRules};
+use warren_queue_messages::Isolation;
+use warren_ranges::RangeSet;
+use warren_replication::stream_state::StreamState;
+use warren_shard::standby::Update;
 
 use super::*;
 
@@ -19,6 +23,14 @@ impl Node {
         });
         let session = Session { kind: SessionKind::Restore, ..Session::new(ME, self.now.0, 1, 0) };
         self.turns(vec![Input::Local(QUEUE, Local::Publish { session, messages: messages.collect() })]);
+    }
+
+    /// Applies an update from the active site, whose messages are far older than the copy's clock.
+    fn follow(&mut self, messages: Vec<(u64, Message)>, state: Option<StreamState>) {
+        let source = RemoteQueue { cluster: 8, name: 9, queue: 3 };
+        let messages = messages.into_iter().map(|(offset, message)| (Offset(offset), Some(1), message)).collect();
+        let update = Update { source, messages, settled: RangeSet::new(), state, saved: None };
+        self.turns(vec![Input::Follow(QUEUE, Box::new(update))]);
     }
 
     /// The offset and time of each message.
@@ -125,5 +137,34 @@ fn a_late_record_supersedes_only_other_late_records() {
                 .push(node.fetch(Fetch::new(Start::Offset(Offset(offset)))).unwrap().messages[0].message.body.clone());
         }
         assert_eq!(bodies, [0, 1, 2, 3, 4, 3, 14, 24].map(body), "{cleaner_keys} keys");
+    }
+}
+
+#[test]
+fn a_standby_hides_a_transaction_whose_marker_and_producer_the_active_site_has_removed() {
+    let plain = |offset| (offset, Message { body: body(offset), ..Message::default() });
+    let transactional = |offset, part| {
+        let transaction = Some(Transactional { producer: 7, epoch: 0, part });
+        (offset, Message { envelope: Envelope { transaction, ..Envelope::default() }.encode(), ..plain(offset).1 })
+    };
+    let compaction = Some(KeyCompaction { tombstone_retention: 1_000, ..KeyCompaction::default() });
+    let kind = Kind::Stream(StreamRules { compaction, ..StreamRules::default() });
+    let mut node = Node::new(Rules { kind, standby: true, cluster_version: FORMAT_6, ..rules() }, crate::settings());
+    node.follow(vec![plain(0), transactional(1, Part::Data)], None);
+
+    // The abort marker had offset 2.
+    let mut without_producers = StreamState::default();
+    without_producers.next = Offset(4);
+    node.follow(vec![plain(3)], Some(without_producers));
+    node.follow(vec![transactional(4, Part::Data), transactional(5, Part::Commit)], None);
+
+    node.rules = Arc::new(Rules { standby: false, ..(*node.rules).clone() });
+    let takeover = node.elected(2);
+    node.turns(vec![takeover]);
+    for (isolation, expected) in [(Isolation::Visible, &[0, 3, 4][..]), (Isolation::Committed, &[0, 3, 4, 5])] {
+        let fetched = node.fetch(Fetch { isolation, max_bytes: u32::MAX, ..Fetch::new(Start::First) }).unwrap();
+        let offsets: Vec<u64> = fetched.messages.iter().map(|stored| stored.offset.0).collect();
+        assert_eq!(offsets, expected, "{isolation:?}");
+        assert_eq!(fetched.aborted, [], "a client would wait for the marker");
     }
 }
