@@ -110,6 +110,7 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
             Command::Elect { dead, .. } => Some(names(core, dead)),
             _ => None,
         });
+        warren_tasks::delays::point("controller-decision").await;
         // Does not wait for all lease holders to apply the commands, because a dead holder would delay the next pass.
         // That pass also repeats any decision that failed.
         match core.delays.timeout(PROPOSAL_TIMEOUT, core.commit(commands)).await {

@@ -131,6 +131,7 @@ async fn submit_batch(core: &Core, batch: Vec<Proposal>, first: ProposalId) {
         },
         Err(error) => Err(error),
     };
+    warren_tasks::delays::point("catalog-reply").await;
     match result {
         Ok(outcomes) => {
             for (proposal, outcome) in batch.into_iter().zip(outcomes) {
@@ -161,6 +162,7 @@ pub(crate) async fn propose_with_retries(
         if Instant::now() + RETRY_DELAY >= deadline + core.delays.allowance() {
             return Err(ProposeError::Unavailable(denied.to_string()));
         }
+        warren_replication::rare::reached("catalog-proposal-is-repeated");
         core.await_leader_change(RETRY_DELAY).await;
     }
 }

@@ -142,6 +142,7 @@ impl InSync {
         if let Some(proposal) = &mut self.proposal
             && now.micros_since(proposal.sent) >= settings.proposal_retry
         {
+            crate::rare::reached("leader-repeats-isr-proposal");
             proposal.sent = now;
             out.push(proposal.action());
         }

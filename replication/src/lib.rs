@@ -38,6 +38,7 @@ mod progress;
 mod proof;
 pub mod queue_state;
 pub mod ranges;
+pub mod rare;
 pub mod recipients;
 pub mod record;
 pub mod recovery;

@@ -11,6 +11,7 @@ use crate::conflict::{Evidence, Resolution};
 use crate::log::position_in;
 use crate::message::{MirrorMessage, UncleanReset};
 use crate::mutation::{self, Mutation};
+use crate::rare;
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Conflict};
@@ -145,6 +146,7 @@ impl Mirror {
         };
         state.store_epoch(now, out);
         if let Some(from) = cut {
+            rare::reached("mirror-truncates");
             // If this mirror objected earlier, the leader has removed it before the catalog could elect it.
             let is_overruled = std::mem::take(&mut self.is_objecting);
             out.extend(is_overruled.then_some(Action::Conflict(from, Conflict::Overruled)));
@@ -308,6 +310,7 @@ impl Mirror {
             out.extend(conflict.map(|conflict| Action::Conflict(divergence, conflict)));
             aside = conflict.map(|_| divergence).or(aside);
         }
+        rare::reached("mirror-installs-checkpoint");
         state.store_epoch(now, out);
         state.install(now, (bytes, checkpoint), aside, out);
         (self.left_behind, self.is_objecting) = (false, false);

@@ -342,6 +342,7 @@ impl Replica {
     ) {
         if epoch < self.state.known {
             if !mutation::on(Mutation::AcceptOlderEpoch) {
+                crate::rare::reached("mirror-fences-leader");
                 let message = MirrorMessage::Fenced { epoch: self.state.known };
                 out.push(Action::Send { to: from.node, message });
                 return;

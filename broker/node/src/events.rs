@@ -193,6 +193,7 @@ fn forward<T: Send + Sync + 'static>(
             if from.changed().await.is_err() {
                 return;
             }
+            warren_tasks::delays::point("membership-event").await;
         }
     });
 }

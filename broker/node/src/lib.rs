@@ -51,6 +51,7 @@ mod settings;
 mod sockets;
 mod supervisor;
 mod tasks;
+mod test_aids;
 mod usage;
 
 use std::io;

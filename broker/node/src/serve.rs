@@ -59,6 +59,7 @@ pub(super) async fn serve(
     control: Option<&mut ControlSocket>,
     mut stop: Boxed<()>,
 ) -> Result<(), NodeError> {
+    crate::test_aids::start();
     let supervisor = Supervisor::install(&config.node.data);
     tokio::select! {
         () = supervisor.pause() => {}

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{error, warn};
 use warren_broker::monitoring::incidents::{IncidentKind, Incidents};
 use warren_broker::process::restart;
-use warren_tasks::{Panic, injection};
+use warren_tasks::Panic;
 
 /// The variable that passes [`Restarts`] to the re-executed program, as JSON. Unlike a file, it needs no working disk.
 const RESTARTS: &str = "WARREN_PANIC_RESTARTS";
@@ -102,9 +102,6 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Starts to supervise the process, whose data directory is `data`.
     pub(super) fn install(data: &Path) -> Arc<Self> {
-        if let Some(directory) = injection::directory() {
-            warn!("{} is set: files in {} make this node panic", injection::VARIABLE, directory.display());
-        }
         let restarts = std::env::var(RESTARTS).ok().and_then(|text| serde_json::from_str(&text).ok());
         let supervisor = Arc::new(Self {
             data: data.to_owned(),

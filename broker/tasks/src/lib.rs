@@ -9,6 +9,7 @@
 //! The handler runs in the panic hook, before the stack unwinds. Other tasks therefore see neither the half-changed state
 //! behind a released lock, nor a closed channel that they could mistake for a shutdown.
 
+pub mod delays;
 pub mod injection;
 
 use std::cell::Cell;

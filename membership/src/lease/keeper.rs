@@ -93,6 +93,7 @@ async fn obtain(core: &Core) -> Result<(), Denied> {
         let process = Some(to_wire(core.process, Some(core.peers.header(leader))));
         client.lease(LeaseRequest { process, applied: index }).await?.into_inner().read_index
     };
+    warren_tasks::delays::point("lease-grant").await;
     let reached = applied.wait_for(|applied| *applied >= read_index).await;
     reached.map(|_| ()).map_err(|_| crate::raft_leader::stopped())
 }

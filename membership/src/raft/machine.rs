@@ -220,6 +220,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I::IntoIter: OptionalSend,
     {
         warren_tasks::injection::point("raft-state-machine");
+        warren_tasks::delays::point("catalog-apply").await;
         let applied = entries.into_iter().map(|entry| {
             self.last_applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {
@@ -257,6 +258,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
+        warren_replication::rare::reached("catalog-installs-snapshot");
         let data = snapshot.into_inner();
         let state = unblocked(|| unpack(meta, &data))?;
         self.snapshots.save(meta.clone(), data).await?;

@@ -101,6 +101,7 @@ impl Leader {
         }
         self.record_identities(intake);
         if !confirmed.is_empty() || !refused.is_empty() {
+            crate::rare::reached("leader-answers-repeated-publish");
             out.push(Action::Repeated { session, confirmed, refused });
         }
         if let Some(from) = again {

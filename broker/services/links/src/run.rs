@@ -165,6 +165,7 @@ impl<'a> Run<'a> {
             let draining = drained_by.is_some();
             // Without acknowledgements no message can be returned, so all must be published.
             let returns = self.link.plan.ack != AckMode::NoAck;
+            warren_tasks::delays::point("link-acknowledgement").await;
             self.take_answers()?;
             self.settle();
             if draining && returns {

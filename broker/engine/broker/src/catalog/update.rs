@@ -38,6 +38,7 @@ pub async fn update<E: From<ProposalError>>(
             let Some(command) = plan(&catalog)? else { return Ok(false) };
             catalog.if_unchanged(&subject, command)
         };
+        warren_tasks::delays::point("catalog-update").await;
         match cluster.propose(by, command).await {
             Ok(_) => return Ok(true),
             // `ApplyPolicies` with the next revision is a compare-and-set in every version.

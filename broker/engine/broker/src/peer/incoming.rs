@@ -56,6 +56,7 @@ impl Incoming {
         if decoded.is_empty() {
             return Ok(());
         }
+        warren_tasks::delays::point("peer-messages").await;
         let weight = Weight::of(&decoded);
         if weight.deliveries > 0 {
             links.config.memory.pool(Purpose::Deliveries).room().await;

@@ -177,6 +177,8 @@ impl Driver {
                 // This lets other tasks on this thread run in between.
                 () = tokio::task::yield_now(), if has_more_work => {}
             }
+            // The mail may report a commit, whose replies are then late.
+            warren_tasks::delays::point("shard-turn").await;
             // Tokio runs a woken task next, so every read of a socket would get its own turn, commit and write to each
             // peer. A lone client would gain nothing, and would wait while Tokio wakes another worker thread.
             let gathers = !taken.is_empty() && (self.has_many_clients || self.shard.busy_queues() > 1);

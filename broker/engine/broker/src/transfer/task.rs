@@ -51,6 +51,7 @@ async fn move_messages(
                 answered.extend(std::iter::from_fn(|| answers.try_recv()).take(MAX_BATCHES - 1));
             }
         }
+        warren_tasks::delays::point("mover").await;
         let now = Instant::now();
         {
             let catalog = queues.catalog();

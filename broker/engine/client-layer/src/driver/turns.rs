@@ -90,6 +90,7 @@ impl<M: StateMachine> Turns<M> {
             self.machine.advance()?;
             self.end_turn();
             self.settle_input();
+            warren_tasks::delays::point("connection-turn").await;
             match self.next_ready().await {
                 Ready::Input(input) => self.on_input(input)?,
                 Ready::Written(bytes) => {

@@ -356,6 +356,7 @@ impl LocalQueue {
                 if self.leads(epoch) || (self.is_leading() && mutation::on(Mutation::LeadOldMessages)) {
                     self.leader_message(from, message, turn);
                 } else if known.is_none_or(|known| known < epoch) {
+                    warren_replication::rare::reached("request-precedes-election");
                     self.keep_early(from, QueueMessage::ToLeader(epoch, message.unpacked()), turn);
                 }
                 // Messages of an old epoch are ignored; the sender repeats them to the next leader (§6.8).
@@ -380,6 +381,7 @@ impl LocalQueue {
         }
         let unleased = needs_lease(&message) && !turn.cluster.leased() && !mutation::on(Mutation::HandOutUnleased);
         if !self.parked.is_empty() || unleased {
+            warren_replication::rare::reached("delivery-awaits-lease");
             self.parked.push_back(message);
             return;
         }

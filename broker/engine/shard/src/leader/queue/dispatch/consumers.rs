@@ -60,6 +60,7 @@ impl Dispatch {
             // The latest delivery of this message never arrived, whatever became of earlier ones.
             let claimed = claimed.get(&offset);
             if claimed != Some(&count) && !(claimed.is_some() && mutation::on(Mutation::ClaimAnyDelivery)) {
+                warren_replication::rare::reached("claim-reveals-lost-delivery");
                 shared.queue.release(offset);
             }
         }
@@ -69,6 +70,7 @@ impl Dispatch {
             leaving.any(|(code, offsets)| leaving_reason(code) == Some(Reason::Rejected) && offsets.contains(offset))
         };
         for held in held.iter().filter(|held| !is_leaving(held.offset.0) && !mutation::on(Mutation::ForgetClaims)) {
+            warren_replication::rare::reached("entry-node-claims-message");
             shared.queue.claim(held.offset.0, held.consumer, held.count, log.queue_state().count(held.offset));
         }
         self.recipients.add_and_review((!held.is_empty()).then_some(from), cluster.now);
