@@ -7,7 +7,6 @@ import argparse
 import asyncio
 import contextlib
 import pathlib
-import subprocess
 import sys
 import tempfile
 
@@ -17,6 +16,7 @@ from tests.differential.generator import FEATURES, generate
 from tests.differential.program import Program
 from tests.differential.session import Broker
 from tests.support.cluster import LONG_LEASE, Cluster
+from tests.support.commit import seed_of_the_commit
 
 # On a busy machine, a node would count as slow and hand over its queues, which marks their messages as redelivered.
 WARREN_SETTINGS = [LONG_LEASE, "cluster.latency-tolerance=10s", "node.threads=1", 'policy.matching="rabbitmq"',
@@ -25,18 +25,11 @@ WARREN_SETTINGS = [LONG_LEASE, "cluster.latency-tolerance=10s", "node.threads=1"
 MAX_UNDEFINED_SHARE = 0.02
 
 
-def seeds_of_the_commit(count: int) -> range:
-    """Seeds that change with the day of the commit, so that CI covers new programs and a developer can repeat them."""
-    log = subprocess.run(["git", "log", "-1", "--format=%ct"], check=False, capture_output=True, text=True)
-    first = int(log.stdout or 0) // 86_400 * 100_000
-    return range(first, first + count)
-
-
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rabbitmq", required=True, type=int, nargs=4, metavar=("AMQP", "HTTP", "STOMP", "MQTT"), help="RabbitMQ's ports")
     parser.add_argument("--programs", type=int, default=100, help="the number of programs")
-    parser.add_argument("--seed", type=int, help="the first seed; by default, it follows the date of the commit")
+    parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
     parser.add_argument("--replay", nargs="+", type=pathlib.Path, metavar="FILE", help="run these programs instead")
     parser.add_argument("--with", dest="forced", nargs="+", default=[], choices=FEATURES, metavar="FEATURE", help=", ".join(FEATURES))
     parser.add_argument("--without", dest="excluded", nargs="+", default=[], choices=FEATURES, metavar="FEATURE")
@@ -51,7 +44,8 @@ def parse_options() -> argparse.Namespace:
 def load_programs(options: argparse.Namespace) -> list[Program]:
     if options.replay:
         return [Program.from_json(path.read_text()) for path in options.replay]
-    seeds = seeds_of_the_commit(options.programs) if options.seed is None else range(options.seed, options.seed + options.programs)
+    first = seed_of_the_commit() if options.seed is None else options.seed
+    seeds = range(first, first + options.programs)
     print(f"--seed {seeds.start} --programs {len(seeds)}", flush=True)
     return [generate(seed, options.forced, options.excluded) for seed in seeds]
 

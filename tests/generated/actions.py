@@ -6,8 +6,9 @@ import signal
 import time
 from collections.abc import Iterator
 
-from tests.generated import topology
+from tests.generated import impairments, topology
 from tests.generated.clients.base import name_in
+from tests.generated.generator import IMPAIRMENTS
 from tests.generated.inspector import UNAVAILABLE, Inspector, document
 from tests.generated.ledger import Operation
 from tests.generated.oracle.history import Violation
@@ -21,6 +22,16 @@ CHOSEN_MESSAGES = 20
 CLOSED_CONNECTIONS = 3
 
 
+@contextlib.contextmanager
+def stopped(node: Node) -> Iterator[None]:
+    pid = node.live_pid()
+    freeze(pid)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
 class Operator:
     def __init__(self, inspector: Inspector) -> None:
         self.inspector = inspector
@@ -31,6 +42,7 @@ class Operator:
         self.command = inspector.command
         self.enclosing = {"kill": self.outage, "kill majority": self.outage, "kill all": self.outage, "stop": self.outage,
                           "freeze": self.frozen, "disk alarm": self.disk_alarm, "queues pause": self.paused, "node drain": self.drained}
+        self.enclosing |= dict.fromkeys(IMPAIRMENTS, self.impaired) | {"wrong clock": self.wrong_clock}
         self.commands = {"queues purge": self.purge, "queues move": self.move, "queues delete-messages": self.move,
                          "queues redrive": self.redrive, "queues rebalance": self.rebalance, "queues verify": self.verify,
                          "policy apply": self.change_policy, "policy delete": self.change_policy, "policy primary": self.switch_primary,
@@ -81,7 +93,7 @@ class Operator:
     @contextlib.contextmanager
     def fault(self, step: Step) -> Iterator[list[Node]]:
         """Records a fault until the reports show that the cluster has recovered. Without a majority, no node can serve."""
-        is_minority = 2 * len(step.nodes) < self.plan.machines.nodes
+        is_minority = 2 * len(step.nodes) < self.plan.machines.nodes or step.action == "cut link"
         with self.recorded(step, step.nodes if is_minority else self.plan.machines.names):
             self.truth.down = set(step.nodes)
             yield [self.cluster.named(it) for it in step.nodes]
@@ -109,15 +121,32 @@ class Operator:
 
     @contextlib.contextmanager
     def frozen(self, step: Step) -> Iterator[None]:
-        with self.fault(step) as (node,):
-            pid = node.live_pid()
-            freeze(pid)
-            try:
-                if step.duration:
-                    self.await_truth(f"during the freeze of {node.name}")
-                yield
-            finally:
-                os.kill(pid, signal.SIGCONT)
+        machines = self.plan.machines
+        with self.fault(step) as (node,), impairments.injected(step, machines.names) if machines.is_simulated else stopped(node):
+            if step.duration:
+                self.await_truth(f"during the freeze of {node.name}")
+            yield
+
+    @contextlib.contextmanager
+    def impaired(self, step: Step) -> Iterator[None]:
+        """The other nodes must serve meanwhile. Only for an isolated node is it certain what they report."""
+        when = f"during {step.action} of {step.nodes}"
+        with self.fault(step), impairments.injected(step, self.plan.machines.names):
+            if step.action == "isolate" and step.duration > 1:
+                self.await_truth(when)
+            yield
+            if step.duration:
+                impairments.await_service(self.inspector.any_node(), when)
+
+    @contextlib.contextmanager
+    def wrong_clock(self, step: Step) -> Iterator[None]:
+        """The node uses the majority's time, so this excuses nothing."""
+        with self.recorded(step), impairments.injected(step, self.plan.machines.names):
+            self.truth.wrong_clocks = set(step.nodes)
+            self.await_truth(f"during the wrong clock of {step.nodes}")
+            yield
+        self.truth.wrong_clocks = set()
+        self.await_truth(f"after the wrong clock of {step.nodes}")
 
     @contextlib.contextmanager
     def disk_alarm(self, step: Step) -> Iterator[None]:

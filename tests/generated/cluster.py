@@ -5,6 +5,7 @@ import pathlib
 import shutil
 from collections.abc import Callable
 
+from tests.generated import simulation
 from tests.generated.plan import Machines
 from tests.memory.limited import MIB, LimitedCluster
 from tests.support.cluster import Node, free_port
@@ -16,7 +17,10 @@ class PlannedCluster(LimitedCluster):
     """Nodes with the plan's limits, whose listeners keep their ports across restarts."""
 
     def __init__(self, machines: Machines) -> None:
-        super().__init__(f'topology.semantics="{machines.semantics}"', nodes=machines.nodes, limit=machines.memory_mib * MIB)
+        settings = (f'topology.semantics="{machines.semantics}"', f"cluster.snapshot-interval={machines.snapshot_interval}")
+        super().__init__(*settings, nodes=machines.nodes, limit=machines.memory_mib * MIB)
+        # The kernel would reclaim a group's memory in real time.
+        self.uses_groups &= not machines.is_simulated
         self.machines = machines
         free: set[int] = set()
         while len(free) < len(LISTENERS) * machines.nodes:
@@ -28,8 +32,11 @@ class PlannedCluster(LimitedCluster):
     def run(self, node: Node, **environment: str) -> None:
         environment |= {f"WARREN_{name.upper()}__LISTEN": f"127.0.0.1:{self.ports[node.name][name]}" for name in LISTENERS}
         environment |= {"WARREN_NODE__THREADS": str(self.machines.threads), "WARREN_CLUSTER__LEASE": self.machines.lease}
+        environment[simulation.MACHINE_VARIABLE] = node.name
+        if self.machines.delays is not None:
+            environment["WARREN_INJECT_DELAYS"] = str(self.machines.delays * self.machines.nodes + self.nodes.index(node))
         pinning = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]
-        if self.machines.is_pinned and node.prefix[-len(pinning):] != pinning:
+        if self.machines.is_pinned and not self.machines.is_simulated and node.prefix[-len(pinning):] != pinning:
             node.prefix = [*node.prefix, *pinning]
         super().run(node, **environment | self.overrides.get(node.name, {}))
 

@@ -27,6 +27,9 @@ ATTRIBUTES = {"amqp091": ALL_ATTRIBUTES, "amqp10": ALL_ATTRIBUTES, "stomp": ALL_
               "mqtt3": [], "mqtt5": ["colour", "group", "key"], "kafka": ["colour", "group"]}
 VERDICTS = {"amqp091": ["reject", "fail", "nack"], "amqp10": ["reject", "fail", "release"], "stomp": ["reject", "nack"]}
 FAULTS = ("kill", "kill", "stop", "freeze", "kill majority", "kill all", "disk alarm")
+# These faults need the simulator. Each but a cut link applies to one node, and some have a size in milliseconds.
+IMPAIRMENTS = {"isolate": [0], "cut link": [0], "drop sent": [0], "drop received": [0], "slow network": [20, 200, 1500],
+               "slow disk": [50, 600, 5000], "starve": [100, 500, 1600], "wrong clock": [-86_400_000, -20_000, 20_000, 86_400_000]}
 # These actions are undone afterwards.
 ENCLOSING = (*FAULTS, "queues pause", "node drain")
 COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-messages", "queues rebalance", "queues verify",
@@ -35,6 +38,8 @@ COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-mess
 MESSAGES_PER_SECOND = 300
 BYTES_PER_SECOND = 2_000_000
 MAX_SECONDS = 60
+# Most simulated plans spread their messages over a multiple of the time. Their faults last longer, and idle time costs little.
+SLOWDOWNS = [1, 4, 4, 10]
 LARGEST_MESSAGE = 1_500_000
 # A frame of the stream protocol has at most 1 MiB.
 MAX_STREAM_MESSAGE = 1_000_000
@@ -50,8 +55,10 @@ def can_block_forever(queue: Queue, policy: Table) -> bool:
 class Generator:
     """Builds the queues from the last to the first, so that each one's destinations exist before it."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, is_simulated: bool) -> None:
         self.random = Random(seed)
+        self.is_simulated = is_simulated
+        self.slowdown = self.random.choice(SLOWDOWNS) if is_simulated else 1
         self.plan = Plan(seed)
         # The queues that each queue's messages can reach, including itself.
         self.reach: dict[str, set[str]] = {}
@@ -67,7 +74,8 @@ class Generator:
         choice = self.random.choice
         self.plan.machines = Machines(
             nodes=choice([1, 3, 3, 3, 3, 3, 3, 5]), threads=choice([1, 2, 4]), memory_mib=choice([384, 512, 2048]),
-            is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]))
+            is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]),
+            snapshot_interval=choice([10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated)
         self.plan.idle_queues = choice([0, 0, 0, 20, 200])
         self.plan.imports_queues = self.chance(0.15)
         for number in reversed(range(choice([2, 8, 12, 12, 16, 24]))):
@@ -76,7 +84,8 @@ class Generator:
             self.add_consumers(queue)
         count = max(2, min(12, len(self.plan.queues) * self.random.randint(2, 4) // 4))
         self.plan.publishers = [self.draw_publisher(f"p{number}", count) for number in range(count)]
-        steps = [self.draw_step(ENCLOSING + COMMANDS) for _ in range(self.random.randint(4, 10))]
+        impairments = (*IMPAIRMENTS, "isolate", "cut link") if self.is_simulated and self.plan.machines.nodes > 1 else ()
+        steps = [self.draw_step(ENCLOSING + COMMANDS + impairments) for _ in range(self.random.randint(4, 10))]
         self.plan.steps = [step for step in steps if step]
         return self.plan
 
@@ -164,7 +173,7 @@ class Generator:
         copies = len(route.queues) * publishers
         seconds_each = copies * max(1 / MESSAGES_PER_SECOND, sum(sizes) / len(sizes) / BYTES_PER_SECOND)
         return Publisher(name, protocol, route, self.random.randrange(self.plan.machines.nodes), style, batch,
-                         pause=round(min(batch * seconds_each, 4), 3), max_messages=max(batch, int(MAX_SECONDS / seconds_each)),
+                         pause=round(min(batch * seconds_each * self.slowdown, 4), 3), max_messages=max(batch, int(MAX_SECONDS / seconds_each)),
                          sizes=sizes, attributes=attributes, reconnect_after=choice([None, None, 1.0, 5.0]))
 
     def add_consumers(self, queue: Queue) -> None:
@@ -212,8 +221,8 @@ class Generator:
         action = self.random.choice(actions)
         step = Step(action, delay=round(self.random.uniform(0.2, 1.5), 2))
         machines = self.plan.machines
-        count = {"kill all": machines.nodes, "kill majority": machines.nodes // 2 + 1}.get(action, 1)
-        if action in (*FAULTS, "node drain", "disconnect"):
+        count = {"kill all": machines.nodes, "kill majority": machines.nodes // 2 + 1, "cut link": 2}.get(action, 1)
+        if action in (*FAULTS, *IMPAIRMENTS, "node drain", "disconnect"):
             step.nodes = self.random.sample(machines.names, count)
         elif action not in ("queues rebalance", "queues verify"):
             candidates = self.queues_for(action)
@@ -231,6 +240,11 @@ class Generator:
             step.duration = self.random.choice([0, 0.5, 2.5])
             if self.chance(0.6):
                 step.during = self.draw_step(COMMANDS if action in FAULTS else FAULTS + COMMANDS)
+        if action in IMPAIRMENTS:
+            step.duration = self.random.choice([0, 0.5, 3, 8, 20])
+            step.millis = self.random.choice(IMPAIRMENTS[action])
+            if self.chance(0.4):
+                step.during = self.draw_step(COMMANDS)
         return step
 
     def queues_for(self, action: str) -> list[Queue]:
@@ -255,6 +269,6 @@ class Generator:
         return [it for it in valid if it.name in fed] or valid
 
 
-def generate(seed: int) -> Plan:
-    """The same seed always gives the same plan."""
-    return Generator(seed).draw()
+def generate(seed: int, is_simulated: bool = False) -> Plan:
+    """The same seed always gives the same plan. A simulated one has further faults."""
+    return Generator(seed, is_simulated).draw()

@@ -20,6 +20,7 @@ from tests.support.cluster import Node, response_to
 LAG_SECONDS = 75
 # A node gets its roles back within 20 seconds of a fault, and other alarms end with their cause.
 RECOVERY_SECONDS = 45
+MAX_POLL_SECONDS = 2
 HEALTH_PATHS = ("/health", "/health/primary?vhost=%2F", "/health/ready", "/health/live", "/api/health/checks/alarms",
                 "/api/health/checks/reached-target-cluster-size")
 # The exit status of a command whose node or cluster is unavailable.
@@ -77,17 +78,20 @@ class Inspector:
         history = self.history()
         self.truth.asynchronous = {queue.name for queue in self.plan.queues if any(it.is_async for it in history.rules(queue.name))}
         excused = set()
-        if history.has_fault(time.monotonic() - RECOVERY_SECONDS) or os.getloadavg()[0] > len(os.sched_getaffinity(0)):
+        is_busy = not self.plan.machines.is_simulated and os.getloadavg()[0] > len(os.sched_getaffinity(0))
+        if history.has_fault(time.monotonic() - RECOVERY_SECONDS) or is_busy:
             excused |= reports.TIMING_ALARMS
         if any(it.action == "disk alarm" and it.end > time.monotonic() for it in history.faults):
             # The health check of alarms must pass before this fault counts as ended.
             excused.add("disk")
+        if any(it.action == "wrong clock" and it.end > time.monotonic() - RECOVERY_SECONDS for it in self.ledger.operations):
+            excused.add("clock")
         if self.truth.asynchronous:
             excused.add("max-lag")
         if any(history.may_lose(queue.name, 0) for queue in self.plan.queues) or any(len(it.nodes) > 1 for it in history.faults):
             excused.add("incidents")
         self.truth.excused_alarms = excused
-        self.truth.redundant = {name for name in self.truth.queues if name.startswith("idle-")}
+        self.truth.redundant = {name for name in self.truth.queues if name.startswith(("idle-", "probe-"))}
         for queue in self.plan.queues:
             if not queue.is_temporary and not any(it.has_mode for it in history.rules(queue.name)):
                 self.truth.redundant.add(queue.name)
@@ -102,6 +106,7 @@ class Inspector:
     def await_truth(self, when: str, remedy: Callable[[], None] = lambda: None) -> None:
         """Waits until all reports agree with the truth. `remedy` does what the manual asks of an operator meanwhile."""
         deadline = time.monotonic() + LAG_SECONDS
+        pause = 0.4
         while True:
             self.cluster.check()
             self.update_truth()
@@ -115,7 +120,9 @@ class Inspector:
                 print(json.dumps(dataclasses.asdict(found)))
                 raise Failed(f"the reports are wrong {when}")
             remedy()
-            time.sleep(0.4)
+            # Commands cost more than the cluster's own work, so they become rarer while a recovery takes its time.
+            time.sleep(pause)
+            pause = min(2 * pause, MAX_POLL_SECONDS)
 
     def explain(self, queue: Queue) -> None:
         """Checks `warren queues explain` while all nodes are up."""

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 Table = dict[str, Any]
+# Mirrored queues that only check whether the cluster serves during a fault. Their leaders are on different nodes.
+PROBES = ("probe-1", "probe-2", "probe-3")
 
 
 @dataclass
@@ -19,6 +21,10 @@ class Machines:
     is_pinned: bool = False
     lease: str = "600ms"
     semantics: str = "rabbitmq-4.2"
+    snapshot_interval: int = 5000
+    # The seed of the delays that the nodes inject where their tasks race.
+    delays: int | None = None
+    is_simulated: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -119,6 +125,8 @@ class Step:
     target: str = ""
     policy: Table = field(default_factory=dict)
     duration: float = 0.0
+    # The size of a delay, a pause or a clock's error.
+    millis: int = 0
     during: "Step | None" = None
 
 

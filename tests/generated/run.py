@@ -1,10 +1,13 @@
-"""Runs seeded random workloads on real clusters, and fails for any broken promise of the manual or any false report."""
+"""Runs seeded random workloads on real nodes, and fails for any broken promise of the manual or any false report."""
 
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import io
+import json
 import logging
+import os
 import pathlib
 import shlex
 import shutil
@@ -13,7 +16,9 @@ import sys
 import tempfile
 import time
 import traceback
+from typing import NamedTuple
 
+from tests.generated import branches
 from tests.generated.cluster import PlannedCluster
 from tests.generated.generator import generate
 from tests.generated.ledger import Ledger
@@ -21,10 +26,20 @@ from tests.generated.oracle import judge
 from tests.generated.oracle.history import Violation
 from tests.generated.plan import Plan
 from tests.generated.trial import Trial
+from tests.support.commit import seed_of_the_commit
 
 # The number of violations of each rule that are printed.
 EXAMPLES = 3
 QUEUE_COLUMNS = "name,state,why,leader,mirrors,in_sync,messages_ready,messages_unacknowledged,messages_deferred,messages_removed"
+# A simulation of at least this many seeds must reach every rare branch.
+SEEDS_FOR_ALL_BRANCHES = 40
+
+
+class Result(NamedTuple):
+    has_passed: bool
+    # The time that has passed for the nodes.
+    seconds: float
+    branches: collections.Counter[str]
 
 
 def run_plan(plan: Plan, ledger: Ledger, directory: pathlib.Path) -> list[Violation]:
@@ -59,27 +74,67 @@ def describe(violations: list[Violation]) -> str:
     return "\n".join(f"  {rule} ({len(texts)}): {text}" for rule, texts in by_rule.items() for text in texts[:EXAMPLES])
 
 
-def run_seed(seed: int, out: pathlib.Path) -> bool:
-    """Prints the result of one seed, and returns whether it has passed."""
+def run_here(plan: Plan, out: pathlib.Path) -> bool:
+    """Runs a plan with the clients in this process, prints its result, and returns whether it has passed."""
+    # The ledger has the errors that the libraries would log.
+    logging.disable(logging.CRITICAL)
     started = time.monotonic()
-    plan = generate(seed)
     ledger = Ledger()
-    directory = out / str(seed)
+    directory = out / str(plan.seed)
     violations = run_plan(plan, ledger, directory)
     confirmed = sum(it.outcome == "confirmed" for it in ledger.messages)
-    print(f"{'FAILED' if violations else 'passed'} seed {seed} in {time.monotonic() - started:.0f} s: {plan.machines.nodes} nodes, "
+    print(f"{'FAILED' if violations else 'passed'} seed {plan.seed} in {time.monotonic() - started:.0f} s: {plan.machines.nodes} nodes, "
           f"{len(plan.queues)} queues, {len(ledger.operations)} operations, {confirmed} of {len(ledger.messages)} messages confirmed, "
-          f"{len(ledger.deliveries)} deliveries", flush=True)
+          f"{len(ledger.deliveries)} deliveries")
     if violations:
-        replay = f"make soak-generated SEEDS=1 OPTIONS={shlex.quote(f'--seed {seed}')}"
-        print(describe(violations), f"Plan, ledger and logs: {directory}", f"Replay: {replay}", sep="\n", flush=True)
+        print(describe(violations), f"Plan, ledger and logs: {directory}", sep="\n")
     return not violations
 
 
-def seed_of_the_commit() -> int:
-    """A seed that is new for each commit, and that a developer can repeat."""
-    log = subprocess.run(["git", "log", "-1", "--format=%ct"], check=False, capture_output=True, text=True)
-    return int(log.stdout or 0)
+def run_seed(seed: int, options: argparse.Namespace) -> Result:
+    """Runs a seed in a process of its own, and prints its result."""
+    record = options.out / f"{seed}.branches"
+    summary = options.out / f"{seed}.json"
+    command = [sys.executable, __file__, "--child", "--seed", str(seed), "--out", str(options.out)]
+    if options.simulator:
+        command = [options.simulator, "--seed", str(seed), "--summary", str(summary), "--", *command, "--simulator", options.simulator]
+    started = time.monotonic()
+    process = subprocess.run(command, env=os.environ | {branches.VARIABLE: str(record)}, check=False, text=True,
+                             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    seconds = time.monotonic() - started
+    lines = process.stdout.splitlines()
+    if summary.exists():
+        simulated = json.loads(summary.read_text())
+        summary.unlink()
+        lines.append(f"  {simulated['turns']} turns with the digest {simulated['digest']}, in {seconds:.0f} s of real time")
+        seconds = simulated["seconds"]
+    if process.returncode:
+        suite = "node-simulation" if options.simulator else "soak-generated"
+        lines.append(f"Replay: make {suite} SEEDS=1 OPTIONS={shlex.quote(f'--seed {seed}')}")
+    print("\n".join(lines), flush=True)
+    return Result(process.returncode == 0, seconds, branches.take_counts(record))
+
+
+def run_seeds(seeds: range, options: argparse.Namespace) -> bool:
+    """Returns whether all seeds have passed, and have reached the branches that they must."""
+    options.out.mkdir(parents=True, exist_ok=True)
+    started = time.monotonic()
+
+    def run_if_in_time(seed: int) -> Result | None:
+        return run_seed(seed, options) if time.monotonic() < started + 60 * options.minutes else None
+
+    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+        results = [it for it in pool.map(run_if_in_time, seeds) if it]
+    counts = sum((it.branches for it in results), collections.Counter())
+    print("Rare branches:", *(f"{counts[name]:>9}  {name}" for name in sorted(branches.declared())), sep="\n")
+    is_thorough = options.simulator and len(results) >= SEEDS_FOR_ALL_BRANCHES
+    unreached = branches.declared() - set(counts) if is_thorough else set()
+    if unreached:
+        print(f"FAILED: no seed has reached {', '.join(sorted(unreached))}")
+    failed = sum(not it.has_passed for it in results)
+    print(f"{len(results)} seeds: {failed} failed. They took {sum(it.seconds for it in results) / 60:.0f} minutes for the nodes, "
+          f"and {(time.monotonic() - started) / 60:.0f} here")
+    return not failed and not unreached
 
 
 def parse_options() -> argparse.Namespace:
@@ -87,31 +142,28 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seeds", type=int, default=10, help="the number of seeds")
     parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="start no further seed after this time")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of seeds that run at the same time")
+    parser.add_argument("--simulator", help="run in virtual time, below this program from tests/virtual-time")
     parser.add_argument("--plan", action="store_true", help="print the first seed's plan instead of running it")
     parser.add_argument("--judge", action="store_true", help="judge the first seed's saved ledger instead of running it")
     parser.add_argument("--out", type=pathlib.Path, default=pathlib.Path(tempfile.gettempdir()) / "warren-generated")
+    parser.add_argument("--child", action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
 
 def main() -> int:
     options = parse_options()
     first = seed_of_the_commit() if options.seed is None else options.seed
+    plan = generate(first, is_simulated=bool(options.simulator))
     if options.plan:
-        print(generate(first).to_json())
+        print(plan.to_json())
         return 0
     if options.judge:
-        violations = judge(generate(first), Ledger.from_json_lines((options.out / str(first) / "ledger.jsonl").read_text()))
+        violations = judge(plan, Ledger.from_json_lines((options.out / str(first) / "ledger.jsonl").read_text()))
         print(describe(violations) or "no violation")
         return 1 if violations else 0
-    # The ledger has the errors that the libraries would log.
-    logging.disable(logging.CRITICAL)
-    deadline = time.monotonic() + 60 * options.minutes
-    results = []
-    for seed in range(first, first + options.seeds):
-        if time.monotonic() < deadline:
-            results.append(run_seed(seed, options.out))
-    print(f"{len(results)} seeds: {results.count(False)} failed")
-    return 0 if all(results) else 1
+    has_passed = run_here(plan, options.out) if options.child else run_seeds(range(first, first + options.seeds), options)
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ EXCLUDED_COMMANDS = {
 # The inspector and the operator use it for reports and commands.
 EXCLUDED_PROTOCOLS = {"http"}
 SERVERS = {"amqp091": "amqp", "mqtt3": "mqtt", "mqtt5": "mqtt"}
-PLANS = [generator.generate(seed) for seed in range(400)]
+PLANS = [generator.generate(seed, is_simulated=seed % 2 == 0) for seed in range(400)]
 
 
 def steps_of(plan: Plan) -> Iterator[Step]:
@@ -88,7 +88,9 @@ class Coverage(unittest.TestCase):
         self.assert_covered(set(manual.commands()), invoked_commands(), EXCLUDED_COMMANDS, " ")
 
     def test_every_action_is_drawn(self) -> None:
-        self.assertEqual({step.action for plan in PLANS for step in steps_of(plan)}, {*generator.ENCLOSING, *generator.COMMANDS})
+        for is_simulated, impairments in ((False, {}), (True, generator.IMPAIRMENTS)):
+            drawn = {step.action for plan in PLANS if plan.machines.is_simulated == is_simulated for step in steps_of(plan)}
+            self.assertEqual(drawn, {*generator.ENCLOSING, *generator.COMMANDS, *impairments})
 
     def test_every_protocol_publishes_and_consumes(self) -> None:
         served = {it.name for it in (manual.ROOT / "broker/protocols").iterdir() if it.is_dir()} - EXCLUDED_PROTOCOLS

@@ -5,7 +5,7 @@ import re
 import urllib.parse
 from typing import Any, NamedTuple
 
-from tests.generated.plan import Plan, Queue, Route, Table
+from tests.generated.plan import PROBES, Plan, Queue, Route, Table
 from tests.support.cluster import Node, response_to
 
 # The type of the exchange that a route's queues are bound to, if the route's kind is not that type.
@@ -79,6 +79,8 @@ def declare(plan: Plan, node: Node) -> None:
     """Declares all objects except those that belong to a consumer: temporary queues and the queues of MQTT."""
     durable = [queue for queue in plan.queues if queue.lifetime == "durable"]
     queues: list[Table] = [{"name": f"idle-{number}"} for number in range(plan.idle_queues)]
+    for name in PROBES:
+        node.declare(name)
     for queue in durable:
         if plan.imports_queues:
             queues.append({"name": queue.name, "arguments": queue.arguments})

@@ -15,7 +15,7 @@ from tests.generated.oracle import accounting, judge
 from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.waiting import MAX_WAIT_SECONDS
-from tests.generated.plan import Plan, Queue, Table, final_reader
+from tests.generated.plan import PROBES, Plan, Queue, Table, final_reader
 from tests.generated.workers import ConsumingWorker, PublishingWorker, Worker
 from tests.support.cluster import eventually
 
@@ -66,7 +66,8 @@ class Trial:
         for shovel in self.plan.shovels:
             if not shovel.is_policy:
                 self.operator.add_shovel(shovel.source)
-        self.inspector.truth.queues = {it.name for it in self.lasting} | {f"idle-{number}" for number in range(self.plan.idle_queues)}
+        idle = {f"idle-{number}" for number in range(self.plan.idle_queues)}
+        self.inspector.truth.queues = {it.name for it in self.lasting} | idle | set(PROBES)
         self.operator.await_truth("after the declarations")
 
     def load(self) -> None:

@@ -46,6 +46,7 @@ class LimitedCluster(Cluster):
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
         super().__init__(LONG_LEASE, "node.threads=2", *settings, nodes=nodes)
         self.limit = limit
+        self.uses_groups = os.environ.get("CGROUPS") != "0"
         self.groups = {}
         self.running = {}
         self.peaks = dict.fromkeys(self.nodes, 0)
@@ -54,7 +55,7 @@ class LimitedCluster(Cluster):
         try:
             self.kill_all()
             for node in self.nodes:
-                if os.environ.get("CGROUPS") != "0" and (group := control_group(f"{self.data.name}-{node.name}", self.limit)):
+                if self.uses_groups and (group := control_group(f"{self.data.name}-{node.name}", self.limit)):
                     self.groups[node] = group
                     node.prefix = ["sh", "-ec", 'echo $$ >"$0"; exec "$@"', str(group / "cgroup.procs")]
             self.start(*self.nodes)

@@ -234,6 +234,8 @@ SOAK = [
           ['tests/membership-simulation/run.sh "$@"'], in_slice={"SEEDS": "4"}),
     Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
+    Suite("node-simulation", 'The same in virtual time, with faults of networks, disks and clocks (SEEDS=60, OPTIONS="--seed 1")',
+          "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "2"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
     Suite("soak-edges", "The edges of policies and queue arguments, and of each option alone (ONLY=replication selects options by prefix)", "python",
           [Unittest("edges.policies edges.one_by_one")], in_slice={"ONLY": "replication"}),
@@ -277,7 +279,9 @@ SOAK = [
     Suite("mqtt-drill", """MQTT's guarantees under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")""", "python",
           [python("mqtt/drill.py")], TWO_THREADS),
     Suite("mqtt-differential", 'Random programs on Warren and on Mosquitto (PROGRAMS=1000, OPTIONS="--seed 1")', "python mqtt",
-          [python('mqtt/differential/run.py --programs "${PROGRAMS:-1000}"')], TWO_THREADS, in_slice={"PROGRAMS": "200"}),
+          [python('mqtt/differential/run.py --programs "${PROGRAMS:-1000}"')], TWO_THREADS, in_slice={"PROGRAMS": "20"}),
+    Suite("soak-kafka-differential", "Random programs on Warren and on a running Kafka 4.1 (PROGRAMS=1000)", "python kafka",
+          [python('kafka/differential/run.py --programs "${PROGRAMS:-1000}"')], in_slice={"PROGRAMS": "10"}),
     Suite("upgrade", "A rolling upgrade and a rollback (FROM=release or commit, or BEFORE=path of a binary)", "python",
           [f"earlier=${{BEFORE:-{EARLIER}}}; " + python('upgrade/released.py --upgrade "$earlier"')]),
     Suite("soak-shared-log", "The suite shared-log with more seeds, and with streams of release 0.3.0", "python",
@@ -306,7 +310,7 @@ SLICES = [
     ("soak-chaos", "archive-restores"),
     ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
     ("soak-joining", "soak-installers", "deny", "outbox-examples", "soak-starvation"),
-    ("kafka-drill", "mqtt-drill", "mqtt-differential"),
+    ("kafka-drill", "mqtt-drill"),
     ("docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-capacity", "archive-chaos"),
@@ -314,7 +318,7 @@ SLICES = [
     ("soak-memory",),
 ]
 # These run after each slice, with the seeds of the commit.
-EVERY_SLICE = ("soak-generated", "membership-simulation")
+EVERY_SLICE = ("soak-generated", "node-simulation", "membership-simulation", "soak-kafka-differential", "mqtt-differential")
 
 ON_REQUEST = [
     FUZZ,

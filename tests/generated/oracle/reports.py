@@ -26,6 +26,7 @@ class Truth:
     paused: set[str] = field(default_factory=set)
     # The nodes that were started with an unreachable limit of free disk space.
     disk_alarms: set[str] = field(default_factory=set)
+    wrong_clocks: set[str] = field(default_factory=set)
     # The alarms that may be raised besides those.
     excused_alarms: set[str] = field(default_factory=set)
     # The queues that must exist, and those of them that must survive the loss of one node.
@@ -91,6 +92,8 @@ def node_errors(truth: Truth, reports: Reports) -> Iterator[str]:
             yield f"status shows drained = {row['drained']} for {name}"
         if name in truth.disk_alarms - truth.down and "disk" not in alarms[name]:
             yield f"status shows no disk alarm for {name}"
+        if ("clock" in alarms[name]) != (name in truth.wrong_clocks):
+            yield f"status shows the alarms {sorted(alarms[name])} for {name}, while {sorted(truth.wrong_clocks)} have a wrong clock"
         if lasting := alarms[name] & TIMING_ALARMS - truth.excused_alarms:
             yield f"{name} keeps the alarms {sorted(lasting)} without a cause"
     if truth.has_majority and reports.status.get("raft_leader") not in set(truth.nodes) - truth.down:

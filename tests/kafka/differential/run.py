@@ -16,11 +16,14 @@ from tests.kafka.differential import differences
 from tests.kafka.differential.program import Program, Step, prefix_of
 from tests.kafka.differential.side import Live, Recorded, Side
 from tests.kafka.harness import KafkaCluster
+from tests.support.commit import seed_of_the_commit
 from tests.support.jars import JVM
 
 RECORDING = differences.HERE / "recording.json.xz"
 RECORDED_SEEDS = range(1, 35)
 THREADS = 4
+# Programs leave their topics behind, so the brokers are replaced after this many.
+PROGRAMS_PER_BROKER = 250
 KAFKA_SETTINGS = ("transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
                   "transaction.state.log.num.partitions=1")
 
@@ -93,6 +96,22 @@ def check_all(recording: dict[int, dict], is_verbose: bool = False) -> list[Outc
         return list(in_parallel(lambda seed: check(cluster, seed, recording[seed], is_verbose), recording).values())
 
 
+def compare(seeds: range, is_verbose: bool) -> bool:
+    """Prints the unlisted differences, and returns whether there are none."""
+    requests = 0
+    failures = 0
+    for start in range(0, len(seeds), PROGRAMS_PER_BROKER):
+        batch = seeds[start:start + PROGRAMS_PER_BROKER]
+        recording = load() if set(batch) <= set(RECORDED_SEEDS) else record(batch)
+        for seed, outcome in zip(batch, check_all({seed: recording[seed] for seed in batch}, is_verbose), strict=True):
+            requests += len(outcome.compared)
+            if outcome.unlisted:
+                failures += 1
+                print(*outcome.unlisted, f"Replay: make kafka-differential OPTIONS='--seeds {seed} --verbose'", sep="\n", flush=True)
+    print(f"{len(seeds)} programs, {requests} requests, {failures} programs with unlisted differences")
+    return not failures
+
+
 def seed_range(text: str) -> range:
     first, _, last = text.partition("-")
     return range(int(first), int(last or first) + 1)
@@ -105,18 +124,17 @@ def main() -> None:
     parser.add_argument("--verbose", action="store_true", help="print every request with both responses")
     parser.add_argument("--record", action="store_true", help="only replace the recording")
     parser.add_argument("--document", action="store_true", help="only update the table of differences in the manual")
+    parser.add_argument("--programs", type=int, help="compare this many programs, whose seeds follow the time of the commit")
     options = parser.parse_args()
+    if options.programs and options.seeds == RECORDED_SEEDS:
+        first = seed_of_the_commit()
+        options.seeds = range(first, first + options.programs)
     if options.record:
         RECORDING.write_bytes(lzma.compress(json.dumps(record(RECORDED_SEEDS)).encode()))
     elif options.document:
         differences.PAGE.write_text(differences.documented())
     else:
-        recording = load() if set(options.seeds) <= set(RECORDED_SEEDS) else record(options.seeds)
-        outcomes = check_all({seed: recording[seed] for seed in options.seeds}, options.verbose)
-        unlisted = [line for outcome in outcomes for line in outcome.unlisted]
-        requests = sum(len(outcome.compared) for outcome in outcomes)
-        print(*unlisted, f"{len(outcomes)} programs, {requests} requests, {len(unlisted)} unlisted differences", sep="\n")
-        sys.exit(bool(unlisted))
+        sys.exit(0 if compare(options.seeds, options.verbose) else 1)
 
 
 if __name__ == "__main__":

@@ -10,13 +10,13 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.differential.program import Program
-from tests.differential.run import seeds_of_the_commit
 from tests.differential.shrinking import shrink
 from tests.mqtt.brokers import Mosquitto, MqttCluster
 from tests.mqtt.differential import differences
 from tests.mqtt.differential.generator import FEATURES, generate
 from tests.mqtt.differential.lockstep import Brokers, Lockstep, Outcome
 from tests.support.cluster import LONG_LEASE
+from tests.support.commit import seed_of_the_commit
 
 # On a busy machine, a node would count as slow and hand over its queues, which marks their messages as possibly sent.
 WARREN_SETTINGS = (LONG_LEASE, "cluster.latency-tolerance=10s")
@@ -64,7 +64,7 @@ def run_all(brokers: Brokers, programs: list[Program], jobs: int, max_failures: 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=int, default=100, help="the number of programs")
-    parser.add_argument("--seed", type=int, help="the first seed; by default, it follows the date of the commit")
+    parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
     parser.add_argument("--replay", nargs="+", type=pathlib.Path, metavar="FILE", help="run these programs instead")
     parser.add_argument("--without", nargs="+", default=[], choices=FEATURES, metavar="FEATURE", help=", ".join(FEATURES))
     parser.add_argument("--jobs", type=int, default=16, help="the number of programs that run at a time")
@@ -79,7 +79,8 @@ def parse_options() -> argparse.Namespace:
 def load_programs(options: argparse.Namespace) -> list[Program]:
     if options.replay:
         return [Program.from_json(path.read_text()) for path in options.replay]
-    seeds = seeds_of_the_commit(options.programs) if options.seed is None else range(options.seed, options.seed + options.programs)
+    first = seed_of_the_commit() if options.seed is None else options.seed
+    seeds = range(first, first + options.programs)
     print(f"--seed {seeds.start} --programs {len(seeds)}", flush=True)
     return [generate(seed, options.without) for seed in seeds]
 

@@ -1,0 +1,15 @@
+#!/bin/bash
+# Checks the simulator, and runs generated workloads below it. Usage: simulate.sh [OPTIONS OF run.py]
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+if [[ $(uname -m) != x86_64 ]] || ! unshare --map-root-user --pid --fork --mount-proc --net true 2>/dev/null; then
+    echo "SKIPPED: node-simulation: it needs x86-64 and user namespaces"
+    exit
+fi
+SIMULATOR=$(tests/virtual-time/build.sh)
+export SIMULATOR
+if (($# == 0)); then
+    "$PYTHON" -m tests.suites.unit tests.generated.simulator_cases
+fi
+"$PYTHON" tests/generated/run.py --simulator "$SIMULATOR" --seeds "${SEEDS:-60}" --minutes "${MINUTES:-120}" --jobs "$(nproc)" "$@"
