@@ -1,5 +1,5 @@
-//! The library that makes a simulated process read the virtual clocks. Programs read clocks from the vDSO, without a system
-//! call that the simulator could intercept, and some do so without the C library.
+//! The library that every simulated process loads, above all to read the virtual clocks. Programs read clocks from the
+//! vDSO, without a system call that the simulator could intercept, and some do so without the C library.
 
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 #![allow(unsafe_code)]
@@ -103,5 +103,24 @@ pub unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: libc::m
     unsafe {
         let is_hidden = CStr::from_ptr(path) == c"/proc/thread-self/schedstat";
         libc::openat(libc::AT_FDCWD, if is_hidden { c"".as_ptr() } else { path }, flags, mode)
+    }
+}
+
+/// Makes a blocking send wait in `poll`. In the real kernel, it would continue while the simulator empties its buffer.
+///
+/// # Safety
+/// As for the C library's function.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn send(socket: c_int, bytes: *const c_void, length: usize, flags: c_int) -> libc::ssize_t {
+    unsafe {
+        loop {
+            let sent = libc::sendto(socket, bytes, length, flags | libc::MSG_DONTWAIT, std::ptr::null(), 0);
+            let is_full = sent < 0 && *libc::__errno_location() == libc::EAGAIN;
+            if !is_full || flags & libc::MSG_DONTWAIT != 0 || libc::fcntl(socket, libc::F_GETFL) & libc::O_NONBLOCK != 0
+            {
+                return sent;
+            }
+            libc::poll(&mut libc::pollfd { fd: socket, events: libc::POLLOUT, revents: 0 }, 1, -1);
+        }
     }
 }
