@@ -1,5 +1,6 @@
 //! Turns the writes of a commit into the changes of RocksDB's keys.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -46,6 +47,9 @@ pub(crate) struct BatchBuilder<'a> {
     pub(crate) framed: Vec<&'a Bytes>,
     pub(crate) staged: Vec<Location>,
     pub(crate) is_format_4: bool,
+    /// The merged entries that this batch changes, which reads of the database do not show yet. Each is under its last
+    /// index, and has its first unless it is deleted.
+    merged: BTreeMap<(QueueId, Index), Option<Index>>,
 }
 
 impl<'a> BatchBuilder<'a> {
@@ -66,6 +70,7 @@ impl<'a> BatchBuilder<'a> {
             framed: Vec::new(),
             staged: Vec::new(),
             is_format_4,
+            merged: BTreeMap::new(),
         })
     }
 
@@ -111,10 +116,10 @@ impl<'a> BatchBuilder<'a> {
             }
             Write::Merge { first, last, entry } => {
                 let row = MergedRow { first: *first, last: *last, entry };
-                if last.0 < before.next {
-                    self.drop_replaced(queue, row, before)?;
+                match last.0 < before.next {
+                    true => self.merge_in_place(queue, row, before)?,
+                    false => self.put_merged(queue, row),
                 }
-                self.batch.put_cf(self.meta, MergedRow::key(queue, last.0), row.value());
             }
             Write::Checkpoint { checkpoint, .. } => {
                 self.drop_entries(queue, before.first..after.first.min(before.next), before);
@@ -168,15 +173,47 @@ impl<'a> BatchBuilder<'a> {
         Ok(())
     }
 
-    /// Drops the entries that a merged entry replaces. Those are in the database, because the replica has read them.
-    fn drop_replaced(&mut self, queue: QueueId, merged: MergedRow<'_>, extent: Extent) -> Result<(), StoreError> {
+    fn put_merged(&mut self, queue: QueueId, row: MergedRow<'_>) {
+        self.batch.put_cf(self.meta, MergedRow::key(queue, row.last.0), row.value());
+        self.merged.insert((queue, row.last), Some(row.first));
+    }
+
+    /// Replaces entries of the log by a merged one. An earlier merged entry is dropped or overwritten only if the new one
+    /// has all its indexes, because nothing else may stand for them.
+    fn merge_in_place(&mut self, queue: QueueId, row: MergedRow<'_>, extent: Extent) -> Result<(), StoreError> {
+        let view = View::new(&self.logs.db);
+        let mut earlier = match view.merged_ending_in(queue, row.first..=row.last) {
+            Err(error) if is_shortage(&error) => return Err(error),
+            // An unreadable row stands for no index, and may be overwritten.
+            found => found.unwrap_or_default(),
+        };
+        for ((_, last), change) in self.merged.range((queue, row.first)..=(queue, row.last)) {
+            match change {
+                Some(first) => earlier.insert(*last, *first),
+                None => earlier.remove(last),
+            };
+        }
+        let is_within = |first: &Index| row.first <= Index(extent.first).max(*first);
+        for (last, _) in earlier.iter().filter(|(last, first)| **last < row.last && is_within(first)) {
+            self.batch.delete_cf(self.meta, MergedRow::key(queue, last.0));
+            self.merged.insert((queue, *last), None);
+        }
+        if earlier.get(&row.last).is_none_or(is_within) {
+            self.put_merged(queue, row);
+        }
+        self.drop_single_entries(&view, queue, row)
+    }
+
+    /// Drops the other entries that a merged entry replaces. Those are in the database, because the replica has read them.
+    fn drop_single_entries(
+        &mut self,
+        view: &View<'_>,
+        queue: QueueId,
+        merged: MergedRow<'_>,
+    ) -> Result<(), StoreError> {
         let mut replaced = Vec::new();
-        View::new(&self.logs.db).walk(queue, merged.first.0..merged.last.0 + 1, |index, stored| {
+        view.walk(queue, merged.first.0..merged.last.0 + 1, |index, stored| {
             match stored {
-                Stored::Merged(row) if row.first.max(Index(extent.first)) >= merged.first && index <= merged.last => {
-                    self.batch.delete_cf(self.meta, MergedRow::key(queue, index.0));
-                }
-                // It is still needed for its other indexes.
                 Stored::Merged(_) => {}
                 Stored::At(location) => {
                     self.logs.segments.usage.lock().subtract((queue, index.0), location, self.meta, &mut self.batch);
@@ -214,6 +251,7 @@ impl<'a> BatchBuilder<'a> {
         }
         if start < end.min(extent.merged_end) {
             self.batch.delete_range_cf(self.meta, MergedRow::key(queue, start), MergedRow::key(queue, end));
+            self.merged.retain(|(of, last), _| *of != queue || !(start..end).contains(&last.0));
         }
     }
 

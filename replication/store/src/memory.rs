@@ -117,7 +117,8 @@ fn apply(queues: &mut Queues, batch: &[(QueueId, Option<Write>)]) -> Result<(), 
             Write::Merge { first, last, entry } => {
                 let base = stored.extent.first;
                 stored.entries.extract_if(first.0..=last.0, |_, (start, _)| base.max(*start) >= first.0).for_each(drop);
-                stored.entries.insert(last.0, (first.0, entry.clone()));
+                // An entry that remains there has further indexes.
+                stored.entries.entry(last.0).or_insert_with(|| (first.0, entry.clone()));
             }
             Write::Checkpoint { checkpoint, .. } => {
                 stored.entries = stored.entries.split_off(&stored.extent.first);

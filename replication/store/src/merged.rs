@@ -2,6 +2,9 @@
 //! (`m`, queue id, last index), and holds the first index and the entry. A damaged block of `log` therefore never stands for
 //! more entries than it has keys.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
 use rocksdb::{ColumnFamily, DBRawIterator, ReadOptions, Snapshot};
 use warren_replication::types::{Index, QueueId};
 
@@ -81,6 +84,22 @@ impl<'a> MergedRows<'a> {
             return status.map(|()| None);
         }
         Ok(self.iterator().item().and_then(MergedRow::decode))
+    }
+
+    /// The first indexes of the entries that end at one of these indexes, by their last.
+    pub(crate) fn ending_in(
+        mut self,
+        indexes: RangeInclusive<Index>,
+    ) -> Result<BTreeMap<Index, Index>, rocksdb::Error> {
+        let key = MergedRow::key(self.queue, indexes.start().0);
+        let iterator = self.iterator();
+        iterator.seek(key);
+        let mut found = BTreeMap::new();
+        while let Some(row) = iterator.item().and_then(MergedRow::decode).filter(|row| indexes.contains(&row.last)) {
+            found.insert(row.last, row.first);
+            iterator.next();
+        }
+        iterator.status().map(|()| found)
     }
 
     /// The index after the last merged entry; 0 if there is none.

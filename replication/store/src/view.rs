@@ -4,7 +4,8 @@
 //! lookup stops at the newest value, and the tables' Bloom filters keep it away from blocks that lack its key. Reads
 //! therefore fall back to lookups where an iterator fails.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
 use rocksdb::{ColumnFamily, DB, ReadOptions, Snapshot};
 use warren_replication::recovery::Recovery;
@@ -63,6 +64,15 @@ impl<'a> View<'a> {
     /// The index after the last merged entry of a log; 0 if it has none.
     pub(crate) fn merged_end(&self, queue: QueueId) -> Result<u64, StoreError> {
         Ok(self.merged(queue)?.end()?)
+    }
+
+    /// The first indexes of the merged entries that end at one of these indexes, by their last.
+    pub(crate) fn merged_ending_in(
+        &self,
+        queue: QueueId,
+        indexes: RangeInclusive<Index>,
+    ) -> Result<BTreeMap<Index, Index>, StoreError> {
+        Ok(self.merged(queue)?.ending_in(indexes)?)
     }
 
     /// Visits each of these indexes in order, until `visit` returns false. A merged entry is visited once, with its last

@@ -284,6 +284,46 @@ fn overlapping_merged_entries_leave_no_index_out() {
     }
 }
 
+/// Whether a read from each index up to `last` returns an entry that stands for it.
+fn covers_all(store: &dyn LogStore, last: u64) -> bool {
+    (1..=last).all(|index| {
+        let found = store.read(Q, Index(index), 1).unwrap().remove(0);
+        found == entry(index) || (1..=index).any(|first| (index..=last).any(|last| found == merged(first, last)))
+    })
+}
+
+/// A pass may extend a run before the store has committed its earlier part, and the next pass may extend it backwards.
+#[test]
+fn merges_in_one_commit_take_each_other_into_account() {
+    for machine in machines() {
+        let store = machine.store();
+        store.commit(&[append(1, 40)]).unwrap();
+        store.commit(&[merge(10, 20), merge(10, 30)]).unwrap();
+        store.commit(&[merge(5, 20), merge(10, 35)]).unwrap();
+        assert!(covers_all(store, 40));
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn any_merges_in_any_commits_leave_no_index_out(
+        commits in prop::collection::vec(prop::collection::vec((1..=12u64, 1..=12u64), 1..5), 1..6),
+    ) {
+        let (rocks, model) = (Rocks::new(), MemoryStore::new());
+        for store in [rocks.store(), &model] {
+            store.commit(&[append(1, 12)]).unwrap();
+            for commit in &commits {
+                let batch: Batch = commit.iter().map(|(one, other)| merge(*one.min(other), *one.max(other))).collect();
+                store.commit(&batch).unwrap();
+                prop_assert!(covers_all(store, 12));
+            }
+        }
+        prop_assert_eq!(all(rocks.store(), Q), all(&model, Q));
+    }
+}
+
 #[test]
 fn a_rewrite_replaces_only_existing_entries() {
     for mut machine in machines() {
