@@ -56,7 +56,7 @@ def first_deliveries(history: History, queue: Queue, session: Session) -> list[D
     deliveries = history.by_session.get(session.id, [])
     if queue.type == "stream":
         return deliveries
-    # A failover marks messages that nobody has received. They keep their order if no other consumer can have held them.
+    # A failover marks messages that no consumer has received. They keep their order if no other consumer can have held them.
     has_company = any(it is not session and it.opened <= session.ended for it in history.readers[queue.name])
     is_alone = not has_company and queue.name not in history.shovels and not history.is_disturbed(session, session.opened, session.ended)
     return [it for it in deliveries if history.by_queue[queue.name][it.message][0] is it and (is_alone or it.redelivered is False)]
