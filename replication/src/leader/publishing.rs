@@ -177,6 +177,13 @@ impl Leader {
             return self.builder.duplicate(session, floor, run, offset);
         }
         self.counters.published += span;
+        // A duplicate has arrived too. Its source sends it again while another of its targets is full.
+        if let Some(origin) = origin {
+            // A copied batch occupies as many positions as offsets, so that the received positions stay one range.
+            let last = origin.sequence.saturating_add(if session.kind == SessionKind::Restore { span - 1 } else { 0 });
+            self.appended.arrived(origin.queue, origin.floor, &[(origin.sequence, last)]);
+            intake.arrivals.push((origin, last));
+        }
         if is_duplicate {
             self.counters.exits[Exit::Duplicate] += span;
             return self.builder.duplicate(session, floor, run, None);
@@ -189,12 +196,6 @@ impl Leader {
             };
             self.keys.insert(key, until);
             intake.keys.push((key, until));
-        }
-        if let Some(origin) = origin {
-            // A copied batch occupies as many positions as offsets, so that the received positions stay one range.
-            let last = origin.sequence.saturating_add(if session.kind == SessionKind::Restore { span - 1 } else { 0 });
-            self.appended.arrived(origin.queue, origin.floor, &[(origin.sequence, last)]);
-            intake.arrivals.push((origin, last));
         }
         let transaction = message.envelope.transaction();
         let name = producer.as_ref().map(|it| it.name.clone());

@@ -105,3 +105,23 @@ fn a_site_that_steps_down_notes_the_dead_letters_in_transit() {
     let saved = SavedState::of(node.shard.replica(QUEUE).unwrap().queue_state());
     assert_eq!(saved.messages[&offset.0].leaving, Some(0));
 }
+
+/// The mover sends a message to all its targets again while one of them is full.
+#[test]
+fn a_duplicate_that_its_source_sends_again_is_counted_once_and_never_stored() {
+    let deduplicate = Some(DedupCache { window: 1_000, values: 9 }.into());
+    let mut node = Node::new(Rules { deduplicate, ..rules() });
+    let send = |node: &mut Node, sequence: u64, number_at_source: u64| {
+        let origin = Some(Origin { queue: SOURCE, sequence: number_at_source, floor: 1 });
+        let sender = Sender { origin, ..Sender::default() };
+        let annotations = Annotations { sender, deduplication_value: Some("key".into()), ..Annotations::default() };
+        let message = Message { envelope: Envelope { annotations, ..Envelope::default() }.encode(), ..message("twin") };
+        node.request(Local::Publish { session: Session::new(ME, 2, 1, 0), messages: vec![(sequence, message)] });
+    };
+    send(&mut node, 1, 1);
+    send(&mut node, 2, 2);
+    send(&mut node, 3, 2);
+    node.pass(2_000);
+    send(&mut node, 4, 2);
+    assert_eq!((node.ready(), node.discarded()), (1, vec![(Exit::Duplicate, 1)]));
+}
