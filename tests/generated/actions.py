@@ -20,6 +20,8 @@ DISK_ALARM = {"WARREN_ALARMS__DISK_FREE_LIMIT": "1000000GB"}
 # The number of messages that a command names.
 CHOSEN_MESSAGES = 20
 CLOSED_CONNECTIONS = 3
+# Enough changes of the catalog that a node which misses them needs a snapshot, if those are frequent.
+DECLARATIONS = 40
 
 
 @contextlib.contextmanager
@@ -46,7 +48,7 @@ class Operator:
         self.commands = {"queues purge": self.purge, "queues move": self.move, "queues delete-messages": self.move,
                          "queues redrive": self.redrive, "queues rebalance": self.rebalance, "queues verify": self.verify,
                          "policy apply": self.change_policy, "policy delete": self.change_policy, "policy primary": self.switch_primary,
-                         "disconnect": self.disconnect, "shovel delete": self.replace_shovel}
+                         "disconnect": self.disconnect, "shovel delete": self.replace_shovel, "declare": self.declare}
         # The policy that each queue has, or None if a failed command has left that open.
         self.policies: dict[str, Table | None] = {queue.name: queue.policy for queue in self.plan.queues}
 
@@ -222,6 +224,16 @@ class Operator:
 
     def verify(self, _step: Step, _operation: Operation) -> None:
         self.command("queues", "verify")
+
+    def declare(self, _step: Step, operation: Operation) -> None:
+        """Declares exchanges, each of which the next node must find immediately. During a fault, a request may fail."""
+        for number in range(DECLARATIONS):
+            path = f"/api/exchanges/%2F/extra-{operation.start}-{number}"
+            statuses = (self.inspector.any_node().status("PUT", path, {"type": "fanout"}), self.inspector.any_node().status("GET", path))
+            if statuses != (201, 200):
+                if not self.truth.down:
+                    self.inspector.violations.append(Violation("declaration", f"PUT and GET of {path} returned {statuses}"))
+                return
 
     def change_policy(self, step: Step, operation: Operation) -> None:
         name = topology.policy_name(self.plan.queue(step.queue))

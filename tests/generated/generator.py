@@ -33,7 +33,7 @@ IMPAIRMENTS = {"isolate": [0], "cut link": [0], "drop sent": [0], "drop received
 # These actions are undone afterwards.
 ENCLOSING = (*FAULTS, "queues pause", "node drain")
 COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-messages", "queues rebalance", "queues verify",
-            "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete")
+            "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete", "declare", "declare")
 # A publisher's share of the load, counting each copy of a fan-out.
 MESSAGES_PER_SECOND = 300
 BYTES_PER_SECOND = 2_000_000
@@ -224,7 +224,7 @@ class Generator:
         count = {"kill all": machines.nodes, "kill majority": machines.nodes // 2 + 1, "cut link": 2}.get(action, 1)
         if action in (*FAULTS, *IMPAIRMENTS, "node drain", "disconnect"):
             step.nodes = self.random.sample(machines.names, count)
-        elif action not in ("queues rebalance", "queues verify"):
+        elif action not in ("queues rebalance", "queues verify", "declare"):
             candidates = self.queues_for(action)
             if not candidates:
                 return None

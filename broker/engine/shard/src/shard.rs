@@ -284,7 +284,6 @@ impl Shard {
     /// sent (§6.7). Messages for peers are sent once the node has a lease again and still leads. Deliveries to this
     /// node's clients wait for the next lease too, or return to their queue.
     pub fn lease_lost(&mut self, now: Moment, effects: &mut Effects) {
-        warren_replication::rare::reached("lease-ends-within-turn");
         self.cluster.lease = now.min(self.cluster.lease);
         for (to, queue, message) in std::mem::take(&mut effects.messages) {
             match message {
