@@ -135,6 +135,8 @@ class Program:
         self.ends: dict[str, list[int]] = {}
         # The topics that may have timestamps from a broker's clock.
         self.clocked = set()
+        # The topics that may have key compaction.
+        self.compacted = set()
         # The topics whose oldest records may be deleted.
         self.shortened = set()
 
@@ -171,6 +173,8 @@ class Program:
     def configs(self, topic: str) -> list[dict]:
         names = sorted({self.pick(list(CONFIGS)) for _ in range(self.pick([0, 1, 2, 3]))})
         chosen = {name: str(self.pick(CONFIGS[name])) for name in names} | dict([self.pick(BAD_CONFIGS)] * self.chance(0.1))
+        if "cleanup.policy" in chosen:
+            self.compacted.add(topic)
         if "LogAppendTime" in chosen.values():
             self.clocked.add(topic)
         return [{"name": name, "value": value} for name, value in chosen.items()]
@@ -510,6 +514,8 @@ class Program:
             for partition in (partition for topic in topics for partition in topic["partitions"]):
                 partition["partition_max_bytes"] = 1 << 20
         case = "size limit" * (topics[0]["partitions"][0]["partition_max_bytes"] == 300)
+        if any(topic["topic"] in self.compacted for topic in topics):
+            case = f"{case} of a compacted topic".strip()
         yield self.step("Fetch", case, topics=topics, isolation_level=self.pick([0, 1]), max_wait_ms=self.pick([0, 0, 0, 10]),
                         min_bytes=self.pick([0, 1, 1, 100_000]))
 

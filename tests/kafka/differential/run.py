@@ -10,6 +10,7 @@ import dataclasses
 import json
 import lzma
 import sys
+from collections.abc import Sequence
 
 from tests.kafka.apache import ApacheKafka
 from tests.kafka.differential import differences
@@ -20,10 +21,11 @@ from tests.support.commit import seed_of_the_commit
 from tests.support.jars import JVM
 
 RECORDING = differences.HERE / "recording.json.xz"
-RECORDED_SEEDS = range(1, 35)
+# The later ones reach rare differences.
+RECORDED_SEEDS = (*range(1, 35), 1009, 2029, 2031, 2140, 2364, 2381)
 THREADS = 4
 # Programs leave their topics behind, so the brokers are replaced after this many.
-PROGRAMS_PER_BROKER = 250
+PROGRAMS_PER_BROKER = 100
 KAFKA_SETTINGS = ("transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
                   "transaction.state.log.num.partitions=1")
 
@@ -96,7 +98,7 @@ def check_all(recording: dict[int, dict], is_verbose: bool = False) -> list[Outc
         return list(in_parallel(lambda seed: check(cluster, seed, recording[seed], is_verbose), recording).values())
 
 
-def compare(seeds: range, is_verbose: bool) -> bool:
+def compare(seeds: Sequence[int], is_verbose: bool) -> bool:
     """Prints the unlisted differences, and returns whether there are none."""
     requests = 0
     failures = 0
