@@ -51,6 +51,16 @@ def lane_of(journeys: Journeys, queue: Queue, stay: Stay) -> Hashable | None:
     return None if death is None or has_groups else (lane, death)
 
 
+def may_have_stranded(history: History, rival: Session, delivery: Delivery) -> bool:
+    """Whether the message may have been on its way to a rival whose node failed. It then counts as requeued, but is not marked
+    if that node returns and proves that the message never arrived."""
+    message = history.messages.get(delivery.message)
+    return message is not None and any(
+        rival.node in fault.nodes and rival.opened <= fault.end and rival.ended >= fault.start
+        and fault.start <= delivery.time and fault.end >= message.sent
+        for fault in history.faults)
+
+
 def first_deliveries(history: History, queue: Queue, session: Session) -> list[Delivery]:
     """The session's deliveries of messages that cannot have been requeued."""
     deliveries = history.by_session.get(session.id, [])
@@ -59,7 +69,9 @@ def first_deliveries(history: History, queue: Queue, session: Session) -> list[D
     # A failover marks messages that no consumer has received. They keep their order if no other consumer can have held them.
     has_company = any(it is not session and it.opened <= session.ended for it in history.readers[queue.name])
     is_alone = not has_company and queue.name not in history.shovels and not history.is_disturbed(session, session.opened, session.ended)
-    return [it for it in deliveries if history.by_queue[queue.name][it.message][0] is it and (is_alone or it.redelivered is False)]
+    first = [it for it in deliveries if history.by_queue[queue.name][it.message][0] is it and (is_alone or it.redelivered is False)]
+    rivals = [it for it in history.readers[queue.name] if it is not session]
+    return [it for it in first if not any(may_have_stranded(history, rival, it) for rival in rivals)]
 
 
 def publish_order(journeys: Journeys) -> Iterator[Violation]:

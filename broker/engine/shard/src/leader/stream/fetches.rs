@@ -53,8 +53,6 @@ pub(super) struct Source<'a> {
     pub(super) may_read_ahead: bool,
     /// Whether an offset before the stream's start is a gap like any other, instead of being out of range.
     pub(super) is_trimmed: bool,
-    /// Transactions whose data was appended before this time may have lost their markers to compaction.
-    pub(super) markers_since: u64,
     /// The wall clock, in milliseconds since 1970.
     pub(super) wall: u64,
 }
@@ -206,15 +204,9 @@ impl Open {
     fn collect(&self, fetched: &mut Fetched, limit: u64, source: &mut Source<'_>) {
         let Fetch { max_bytes, isolation, ref filter, .. } = self.fetch;
         let (state, settings) = (source.replica.queue_state(), source.settings);
-        let markers_since = source.markers_since;
         let is_wanted = |stored: &&Stored| {
-            let is_served = match isolation {
-                Isolation::Uncommitted => true,
-                // Without the marker, a Kafka client would also skip the producer's later transactions.
-                Isolation::Committed => stored.time >= markers_since || filter::aborted(state, stored).is_none(),
-                Isolation::Visible => filter::is_visible(state, stored),
-            };
-            is_served && filter::matches(filter.as_deref(), &stored.message)
+            (isolation != Isolation::Visible || filter::is_visible(state, stored))
+                && filter::matches(filter.as_deref(), &stored.message)
         };
         let mut room = (max_bytes as usize).min(settings.read_bytes * MAX_ANSWER);
         while fetched.next.0 < limit

@@ -69,11 +69,8 @@ impl Stream {
         let is_trimmed = self.is_trimmed();
         let (pages, searches, settings) = (&mut self.pages, &mut self.searches, &cluster.settings);
         let may_read_ahead = budget.cached < settings.shard_cache / 2;
-        let wall = cluster.wall;
-        let compaction = self.rules.stream().compaction;
-        let markers_since = compaction.map_or(0, |compaction| wall.saturating_sub(compaction.tombstone_retention));
         let mut source =
-            Source { replica, pages, searches, settings, burst, may_read_ahead, is_trimmed, markers_since, wall };
+            Source { replica, pages, searches, settings, burst, may_read_ahead, is_trimmed, wall: cluster.wall };
         self.common.totals.delivered += self.fetches.serve(cluster.now, &mut source, &mut self.common.outboxes);
     }
 
