@@ -3,7 +3,7 @@
 
 mod encoding;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -150,8 +150,8 @@ struct QueueNotes {
     positions: Positions,
     /// The first offsets of aborted transactions, by producer and marker.
     aborted: BTreeMap<(u64, Offset), Offset>,
-    /// Their producers, by marker.
-    abort_markers: BTreeMap<u64, u64>,
+    /// Their markers and producers. The aborts of a standby have no markers, and may share an offset.
+    abort_markers: BTreeSet<(u64, u64)>,
     max_timestamp: Option<u64>,
     recipients: Option<Recipients>,
     exemption: Option<Exemption>,
@@ -263,7 +263,7 @@ impl Notes {
     /// The offset of the oldest marker of an aborted transaction.
     #[must_use]
     pub fn first_abort_marker(&self) -> Option<Offset> {
-        self.queue.abort_markers.keys().next().copied().map(Offset)
+        self.queue.abort_markers.first().map(|(marker, _)| Offset(*marker))
     }
 
     /// The number of aborted transactions whose markers are live, and have not expired.
@@ -395,7 +395,7 @@ impl Notes {
             Note::Position { name, position } => self.queue.positions.set(name, position.as_ref()),
             Note::Aborted { producer, first, marker } => {
                 self.queue.aborted.insert((*producer, *marker), *first);
-                self.queue.abort_markers.insert(marker.0, *producer);
+                self.queue.abort_markers.insert((marker.0, *producer));
             }
             Note::MaxTimestamp(time) => self.queue.max_timestamp = Some(*time),
             Note::Recipients(recipients) => {
@@ -432,7 +432,7 @@ impl Notes {
 
     /// Removes the notes of the aborted transactions whose markers are in this range.
     pub(crate) fn forget_aborted(&mut self, markers: Range<u64>) {
-        for (marker, producer) in self.queue.abort_markers.extract_if(markers, |_, _| true) {
+        for (marker, producer) in self.queue.abort_markers.extract_if((markers.start, 0)..(markers.end, 0), |_| true) {
             self.queue.aborted.remove(&(producer, Offset(marker)));
         }
     }

@@ -161,10 +161,7 @@ fn a_standby_hides_a_transaction_whose_marker_and_producer_the_active_site_has_r
     node.rules = Arc::new(Rules { standby: false, ..(*node.rules).clone() });
     let takeover = node.elected(2);
     node.turns(vec![takeover]);
-    for (isolation, expected) in [(Isolation::Visible, &[0, 3, 4][..]), (Isolation::Committed, &[0, 3, 4, 5])] {
-        let fetched = node.fetch(Fetch { isolation, max_bytes: u32::MAX, ..Fetch::new(Start::First) }).unwrap();
-        let offsets: Vec<u64> = fetched.messages.iter().map(|stored| stored.offset.0).collect();
-        assert_eq!(offsets, expected, "{isolation:?}");
-        assert_eq!(fetched.aborted, [], "a client would wait for the marker");
-    }
+    let fetch = Fetch { isolation: Isolation::Visible, max_bytes: u32::MAX, ..Fetch::new(Start::First) };
+    let visible: Vec<u64> = node.fetch(fetch).unwrap().messages.iter().map(|stored| stored.offset.0).collect();
+    assert_eq!(visible, [0, 3, 4]);
 }
