@@ -24,6 +24,8 @@ class Session:
     # `closed` in order, `dropped` by the client, or `broken` by the broker or the network.
     ending: str = ""
     error: str = ""
+    # When it broke. That is after its end if it broke while the client was closing it.
+    broke: float = NEVER
 
 
 @dataclass

@@ -62,6 +62,7 @@ class Worker(threading.Thread, abc.ABC):
         except Exception as error:
             session.ending = "broken"
             session.error = repr(error)
+            session.broke = time.monotonic()
             raise
         finally:
             session.ended = min(session.ended, time.monotonic())

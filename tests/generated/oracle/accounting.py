@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from tests.generated.ledger import NEVER
 from tests.generated.oracle.history import Violation
 from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
 
@@ -75,9 +76,10 @@ def unanswered(journeys: Journeys) -> Iterator[Violation]:
     for session in history.sessions.values():
         if session.ending != "broken" or session.attached > session.ended:
             continue
-        if history.has_fault(session.opened, session.ended, session.node):
+        broke = session.ended if session.broke == NEVER else session.broke
+        if history.has_fault(session.opened, broke, session.node):
             continue
-        if any(it.target == session.node and it.start <= session.ended and it.end >= session.opened for it in disconnects):
+        if any(it.target == session.node and it.start <= broke and it.end >= session.opened for it in disconnects):
             continue
         if publisher := history.publishers.get(session.client):
             # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
