@@ -1,5 +1,5 @@
 //! Failure detection. A process counts as alive if gossip reports it, unless its streams were reset and its catalog
-//! port then refused a connection. So a killed process is detected within milliseconds, and an unresponsive one through
+//! port then accepted no connection. So a killed process is detected within milliseconds, and an unresponsive one through
 //! gossip.
 //!
 //! The controller also requires a majority of the other live nodes to agree (§6.1). Liveness only triggers actions; the
@@ -210,7 +210,7 @@ impl Drop for ContactGuard<'_> {
     }
 }
 
-/// Probes a process whose streams were reset. If its port is closed, marks it as dead and notifies the Raft leader.
+/// Probes a process whose streams were reset. If its port accepts no connection, marks it as dead and notifies the Raft leader.
 pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     let liveness = &core.liveness;
     if suspect == liveness.me || !liveness.live.borrow().contains(&suspect) {
@@ -219,18 +219,28 @@ pub(crate) async fn suspect(core: Arc<Core>, suspect: Process) {
     if !liveness.suspicions.lock().probing.insert(suspect) {
         return;
     }
-    let refused = is_port_closed(&core, suspect.node).await;
+    let failure = probe_port(&core, suspect.node).await;
     liveness.suspicions.lock().probing.remove(&suspect);
-    if refused {
+    if let Some(failure) = failure {
         let node = core.catalog.state().name_of(suspect.node);
-        tracing::info!(node, "node is down: its streams were reset and its port is closed");
+        match failure {
+            PortFailure::Closed => tracing::info!(node, "node is down: its streams were reset and its port is closed"),
+            PortFailure::Silent => tracing::info!(node, "node is unreachable: its streams and its port are silent"),
+        }
         liveness.mark_dead(suspect);
         report_to_leader(core.clone(), suspect).await;
     }
 }
 
-async fn is_port_closed(core: &Core, node: NodeId) -> bool {
-    let Some(address) = core.peers.address(node) else { return true };
+/// Why a suspect's port accepts no connection.
+enum PortFailure {
+    Closed,
+    /// The node or the path to it has failed.
+    Silent,
+}
+
+async fn probe_port(core: &Core, node: NodeId) -> Option<PortFailure> {
+    let Some(address) = core.peers.address(node) else { return Some(PortFailure::Silent) };
     let (round_trip, is_path_faulty) = match core.own_report().paths.get(&node) {
         Some(Path::RoundTrip(micros)) => (Duration::from_micros(*micros), false),
         None | Some(Path::Refused) => (Duration::ZERO, false),
@@ -240,12 +250,12 @@ async fn is_port_closed(core: &Core, node: NodeId) -> bool {
         tokio::time::sleep(pause).await;
         match core.delays.timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Some(PortFailure::Closed),
             // If the process still gossips although this path has been faulty for a while, a timeout is no evidence.
-            Ok(Err(_)) | Err(_) => return !is_path_faulty,
+            Ok(Err(_)) | Err(_) => return (!is_path_faulty).then_some(PortFailure::Silent),
         }
     }
-    false
+    None
 }
 
 async fn report_to_leader(core: Arc<Core>, suspect: Process) {
