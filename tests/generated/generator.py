@@ -75,7 +75,7 @@ class Generator:
         self.plan.machines = Machines(
             nodes=choice([1, 3, 3, 3, 3, 3, 3, 5]), threads=choice([1, 2, 4]), memory_mib=choice([384, 512, 2048]),
             is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]),
-            snapshot_interval=choice([10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated)
+            snapshot_interval=choice([3, 10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated)
         self.plan.idle_queues = choice([0, 0, 0, 20, 200])
         self.plan.imports_queues = self.chance(0.15)
         for number in reversed(range(choice([2, 8, 12, 12, 16, 24]))):
