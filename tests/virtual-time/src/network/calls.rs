@@ -13,12 +13,12 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, socket_timeout};
 use rustix::net::{SendFlags, send};
 
-use super::super::machines::Machines;
-use super::super::process::Process;
-use super::super::seccomp::{Call, Listener, Reply};
-use super::super::waits::Wait;
 use super::tcp::{Backoff, is_cut};
 use super::{Datagram, Incoming, Network, SocketId, State, inode_of};
+use crate::simulator::machines::Machines;
+use crate::simulator::process::Process;
+use crate::simulator::seccomp::{Call, Listener, Reply};
+use crate::simulator::waits::Wait;
 
 const EPHEMERAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 /// The size of `struct sockaddr_in`.
@@ -69,12 +69,12 @@ fn receive(file: OwnedFd, flags: i32, now: Duration) -> io::Result<Wait> {
 
 impl Network {
     /// Whether the result of a call depends on which other sockets are still open.
-    pub(in super::super) fn depends_on_closes(call: Call) -> bool {
+    pub(in crate::simulator) fn depends_on_closes(call: Call) -> bool {
         matches!(call.number, libc::SYS_bind | libc::SYS_connect)
     }
 
     /// Begins a call. The real kernel executes those that do not concern the network.
-    pub(in super::super) fn begin(
+    pub(in crate::simulator) fn begin(
         &mut self,
         call: Call,
         process: &Process,

@@ -18,7 +18,7 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 
-use super::machines::{MachineName, Machines};
+use crate::simulator::machines::{MachineName, Machines};
 use tcp::{Backoff, Stream};
 
 /// The number of a TCP socket, in the order of creation.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use super::super::machines::{MachineName, Machines};
 use super::{Incoming, Network, Socket, SocketId, State};
+use crate::simulator::machines::{MachineName, Machines};
 
 /// The most bytes that are in flight in one direction, besides those in the sockets' buffers.
 const WINDOW: usize = 1 << 20;
