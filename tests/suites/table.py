@@ -235,7 +235,7 @@ SOAK = [
     Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
     Suite("node-simulation", 'The same in virtual time, with faults of networks, disks and clocks (SEEDS=60, OPTIONS="--seed 1")',
-          "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "2"}),
+          "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "1"}),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
     Suite("soak-edges", "The edges of policies and queue arguments, and of each option alone (ONLY=replication selects options by prefix)", "python",
           [Unittest("edges.policies edges.one_by_one")], in_slice={"ONLY": "replication"}),

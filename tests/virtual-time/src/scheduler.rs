@@ -107,9 +107,10 @@ impl Simulation {
                 self.network.on_events(&mut self.machines, self.now)?;
                 continue;
             };
-            match self.rng.pick(&ready) {
-                Some(ready) => self.give_turn(ready)?,
-                None => self.now = next_time.context("all threads wait forever")?,
+            match (self.rng.pick(&ready), next_time) {
+                (Some(ready), _) => self.give_turn(ready)?,
+                (None, Some(time)) => self.now = time,
+                (None, None) => self.threads.await_blocked()?,
             }
         }
     }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use rustix::process::{WaitOptions, wait};
+use rustix::process::{WaitOptions, wait, waitpid};
 
 use super::calls::HELD;
 use super::process::{self, Activity, Pid, Process};
@@ -20,6 +20,8 @@ const LONG_LOOK: Duration = Duration::from_millis(4);
 const SHORT_LOOK: Duration = Duration::from_micros(100);
 /// A turn that lasts this long in real time is a busy loop.
 const MAX_TURN: Duration = Duration::from_secs(120);
+/// A thread that blocks in the real kernel for this long, while no other can run, is in a deadlock.
+const MAX_BLOCKING: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct Thread {
@@ -87,6 +89,13 @@ impl Threads {
     /// Whether a thread blocks in the real kernel, where any effect of the simulator may wake it.
     pub(super) fn has_blocked(&self) -> bool {
         self.all.values().any(|thread| thread.held.is_none())
+    }
+
+    /// Waits in real time for a thread that blocks in the real kernel, because no other can ever run again.
+    pub(super) fn await_blocked(&mut self) -> anyhow::Result<()> {
+        let has_call = self.has_blocked() && self.listener.has_call(MAX_BLOCKING)?;
+        ensure!(has_call, "all threads wait forever: {:#?}", self.all);
+        Ok(())
     }
 
     /// Waits until no thread runs, and returns the new calls by the IDs of their threads.
@@ -185,13 +194,14 @@ impl Threads {
         process.await_end()?;
         self.all.retain(|_, thread| thread.process != id);
         self.running.retain(|thread| self.all.contains_key(thread));
-        // As process 1 of its namespace, the simulator is the parent of all orphans.
-        while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
-            if child == process::rustix_pid(self.first_process)? {
-                let signal = status.terminating_signal().map(|signal| 128 + signal);
-                self.exit_status = status.exit_status().or(signal).map(|status| status as u8);
-            }
+        if id == self.first_process {
+            let (_, status) =
+                waitpid(Some(process::rustix_pid(id)?), WaitOptions::empty())?.context("no exit status")?;
+            let signal = status.terminating_signal().map(|signal| 128 + signal);
+            self.exit_status = status.exit_status().or(signal).map(|status| status as u8);
         }
+        // As process 1 of its namespace, the simulator is the parent of all orphans.
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         // Its parent gets SIGCHLD.
         self.suspect_all();
         Ok(())
