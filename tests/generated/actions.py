@@ -6,7 +6,8 @@ import signal
 import time
 from collections.abc import Iterator
 
-from tests.generated import impairments, topology
+from tests.generated import clocks, impairments, topology
+from tests.generated.clients import stream
 from tests.generated.clients.base import name_in
 from tests.generated.generator import IMPAIRMENTS
 from tests.generated.inspector import UNAVAILABLE, Inspector, document
@@ -22,6 +23,7 @@ CHOSEN_MESSAGES = 20
 CLOSED_CONNECTIONS = 3
 # Enough changes of the catalog that a node which misses them needs a snapshot, if those are frequent.
 DECLARATIONS = 40
+STORED_OFFSETS = 20
 
 
 @contextlib.contextmanager
@@ -44,11 +46,12 @@ class Operator:
         self.command = inspector.command
         self.enclosing = {"kill": self.outage, "kill majority": self.outage, "kill all": self.outage, "stop": self.outage,
                           "freeze": self.frozen, "disk alarm": self.disk_alarm, "queues pause": self.paused, "node drain": self.drained}
-        self.enclosing |= dict.fromkeys(IMPAIRMENTS, self.impaired) | {"wrong clock": self.wrong_clock}
+        self.enclosing |= dict.fromkeys(IMPAIRMENTS, self.impaired) | {"wrong clock": self.wrong_clock, "wrong clocks": self.wrong_clocks}
         self.commands = {"queues purge": self.purge, "queues move": self.move, "queues delete-messages": self.move,
                          "queues redrive": self.redrive, "queues rebalance": self.rebalance, "queues verify": self.verify,
                          "policy apply": self.change_policy, "policy delete": self.change_policy, "policy primary": self.switch_primary,
-                         "disconnect": self.disconnect, "shovel delete": self.replace_shovel, "declare": self.declare}
+                         "disconnect": self.disconnect, "shovel delete": self.replace_shovel, "declare": self.declare,
+                         "invalid policies": self.try_invalid_policies, "store offsets": self.store_offsets}
         # The policy that each queue has, or None if a failed command has left that open.
         self.policies: dict[str, Table | None] = {queue.name: queue.policy for queue in self.plan.queues}
 
@@ -124,10 +127,14 @@ class Operator:
     @contextlib.contextmanager
     def frozen(self, step: Step) -> Iterator[None]:
         machines = self.plan.machines
-        with self.fault(step) as (node,), impairments.injected(step, machines.names) if machines.is_simulated else stopped(node):
-            if step.duration:
-                self.await_truth(f"during the freeze of {node.name}")
-            yield
+        with self.fault(step) as (node,):
+            operation = self.ledger.operations[-1]
+            operation.effective_from = time.monotonic()
+            with impairments.injected(step, machines.names) if machines.is_simulated else stopped(node):
+                if step.duration:
+                    self.await_truth(f"during the freeze of {node.name}")
+                yield
+            operation.effective_until = time.monotonic()
 
     @contextlib.contextmanager
     def impaired(self, step: Step) -> Iterator[None]:
@@ -143,12 +150,28 @@ class Operator:
     @contextlib.contextmanager
     def wrong_clock(self, step: Step) -> Iterator[None]:
         """The node uses the majority's time, so this excuses nothing."""
-        with self.recorded(step), impairments.injected(step, self.plan.machines.names):
+        with self.clock_error(step):
             self.truth.wrong_clocks = set(step.nodes)
             self.await_truth(f"during the wrong clock of {step.nodes}")
             yield
         self.truth.wrong_clocks = set()
         self.await_truth(f"after the wrong clock of {step.nodes}")
+
+    @contextlib.contextmanager
+    def wrong_clocks(self, step: Step) -> Iterator[None]:
+        """The cluster's time follows the clocks ahead, and back again."""
+        with self.clock_error(step) as operation:
+            operation.clock_error = step.millis / 1000
+            yield
+        self.await_truth("after the error of all clocks")
+
+    @contextlib.contextmanager
+    def clock_error(self, step: Step) -> Iterator[Operation]:
+        nodes = [self.cluster.named(it) for it in step.nodes]
+        with self.recorded(step) as operation:
+            clocks.set_error(nodes, self.plan.machines, step.millis)
+            yield operation
+            clocks.set_error(nodes, self.plan.machines, 0)
 
     @contextlib.contextmanager
     def disk_alarm(self, step: Step) -> Iterator[None]:
@@ -234,6 +257,19 @@ class Operator:
                 if not self.truth.down:
                     self.inspector.violations.append(Violation("declaration", f"PUT and GET of {path} returned {statuses}"))
                 return
+
+    def try_invalid_policies(self, step: Step, _operation: Operation) -> None:
+        for key, value in step.policy.items():
+            status = self.inspector.any_node().status("PUT", "/api/policies/%2F/invalid", {"pattern": "^$", "definition": {key: value}})
+            # Without a majority, a node cannot even check the login.
+            if status != 400 and not (status == 503 and self.truth.down):
+                self.inspector.violations.append(Violation("invalid policy", f"a policy with {key} = {value} got the status {status}"))
+
+    def store_offsets(self, step: Step, operation: Operation) -> None:
+        # During a fault, the stream may be unavailable for as long as this step lasts.
+        if not self.truth.down:
+            names = [f"reader-{operation.start}-{number}" for number in range(STORED_OFFSETS)]
+            stream.store_offsets(self.cluster.ports[self.inspector.any_node().name], step.queue, names)
 
     def change_policy(self, step: Step, operation: Operation) -> None:
         name = topology.policy_name(self.plan.queue(step.queue))

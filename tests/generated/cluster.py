@@ -5,7 +5,7 @@ import pathlib
 import shutil
 from collections.abc import Callable
 
-from tests.generated import simulation
+from tests.generated import clocks, simulation
 from tests.generated.plan import Machines
 from tests.memory.limited import MIB, LimitedCluster
 from tests.support.cluster import Node, free_port
@@ -33,6 +33,7 @@ class PlannedCluster(LimitedCluster):
         environment |= {f"WARREN_{name.upper()}__LISTEN": f"127.0.0.1:{self.ports[node.name][name]}" for name in LISTENERS}
         environment |= {"WARREN_NODE__THREADS": str(self.machines.threads), "WARREN_CLUSTER__LEASE": self.machines.lease}
         environment[simulation.MACHINE_VARIABLE] = node.name
+        environment |= clocks.environment(node, self.machines)
         if self.machines.delays is not None:
             environment["WARREN_INJECT_DELAYS"] = str(self.machines.delays * self.machines.nodes + self.nodes.index(node))
         pinning = ["taskset", "--cpu-list", str(min(os.sched_getaffinity(0)))]

@@ -26,20 +26,23 @@ ALL_ATTRIBUTES = ["colour", "group", "key", "priority", "ttl_ms"]
 ATTRIBUTES = {"amqp091": ALL_ATTRIBUTES, "amqp10": ALL_ATTRIBUTES, "stomp": ALL_ATTRIBUTES, "stream": ["colour", "key"],
               "mqtt3": [], "mqtt5": ["colour", "group", "key"], "kafka": ["colour", "group"]}
 VERDICTS = {"amqp091": ["reject", "fail", "nack"], "amqp10": ["reject", "fail", "release"], "stomp": ["reject", "nack"]}
-FAULTS = ("kill", "kill", "stop", "freeze", "kill majority", "kill all", "disk alarm")
+FAULTS = ("kill", "kill", "stop", "freeze", "freeze", "kill majority", "kill all", "disk alarm")
 # These faults need the simulator. Each but a cut link applies to one node, and some have a size in milliseconds.
 IMPAIRMENTS = {"isolate": [0], "cut link": [0], "drop sent": [0], "drop received": [0], "slow network": [20, 200, 1500],
-               "slow disk": [50, 600, 5000], "starve": [100, 500, 1600], "wrong clock": [-86_400_000, -20_000, 20_000, 86_400_000]}
+               "slow disk": [50, 600, 5000], "starve": [100, 500, 1600]}
+# The errors of one node's clock and of all clocks, in milliseconds. Deadlines can be late by the latter, so it is small.
+CLOCK_FAULTS = {"wrong clock": [-86_400_000, -20_000, 20_000, 86_400_000, 86_400_000], "wrong clocks": [8000, 20_000]}
 # These actions are undone afterwards.
 ENCLOSING = (*FAULTS, "queues pause", "node drain")
 COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-messages", "queues rebalance", "queues verify",
-            "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete", "declare", "declare")
-# A publisher's share of the load, counting each copy of a fan-out.
-MESSAGES_PER_SECOND = 300
+            "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete", "declare", "declare",
+            "invalid policies", "store offsets")
+IDLE_FAULTS = ("kill", "stop", "kill all", "node drain")
+# The load of all publishers, counting each copy of a fan-out. Most faults need a combination of features, and few messages.
+MESSAGES_PER_SECOND = [40, 40, 40, 100, 300]
 BYTES_PER_SECOND = 2_000_000
 MAX_SECONDS = 60
-# Most simulated plans spread their messages over a multiple of the time. Their faults last longer, and idle time costs little.
-SLOWDOWNS = [1, 4, 4, 10]
+MAX_PAUSE = 10
 LARGEST_MESSAGE = 1_500_000
 # A frame of the stream protocol has at most 1 MiB.
 MAX_STREAM_MESSAGE = 1_000_000
@@ -58,14 +61,15 @@ class Generator:
     def __init__(self, seed: int, is_simulated: bool) -> None:
         self.random = Random(seed)
         self.is_simulated = is_simulated
-        self.slowdown = self.random.choice(SLOWDOWNS) if is_simulated else 1
+        self.rate = self.random.choice(MESSAGES_PER_SECOND)
         self.plan = Plan(seed)
         # The queues that each queue's messages can reach, including itself.
         self.reach: dict[str, set[str]] = {}
-        # The queue to which the operator may move each queue's messages.
+        # The queue to which the operator may move each queue's messages, and its consumers may forward them.
         self.parking: dict[str, str] = {}
         # These queues get only direct publishes and moves; see `can_block_forever`.
         self.blocking: set[str] = set()
+        self.dead_lettering: set[str] = set()
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -75,19 +79,43 @@ class Generator:
         self.plan.machines = Machines(
             nodes=choice([1, 3, 3, 3, 3, 3, 3, 5]), threads=choice([1, 2, 4]), memory_mib=choice([384, 512, 2048]),
             is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]),
-            snapshot_interval=choice([3, 10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated)
-        self.plan.idle_queues = choice([0, 0, 0, 20, 200])
+            snapshot_interval=choice([10, 10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated,
+            has_own_clocks=self.is_simulated or self.chance(0.5))
+        self.plan.idle_queues = choice([0] * 6 + [20, 200])
         self.plan.imports_queues = self.chance(0.15)
-        for number in reversed(range(choice([2, 8, 12, 12, 16, 24]))):
+        for number in reversed(range(choice([3, 12, 16, 24, 24, 32]))):
             self.add_queue(f"q{number}")
         for queue in self.plan.queues:
             self.add_consumers(queue)
-        count = max(2, min(12, len(self.plan.queues) * self.random.randint(2, 4) // 4))
+        count = max(2, min(20, len(self.plan.queues) * self.random.randint(2, 4) // 4))
         self.plan.publishers = [self.draw_publisher(f"p{number}", count) for number in range(count)]
-        impairments = (*IMPAIRMENTS, "isolate", "cut link") if self.is_simulated and self.plan.machines.nodes > 1 else ()
-        steps = [self.draw_step(ENCLOSING + COMMANDS + impairments) for _ in range(self.random.randint(4, 10))]
+        steps = [self.draw_step(self.actions()) for _ in range(self.random.randint(4, 10))]
         self.plan.steps = [step for step in steps if step]
+        self.add_idle_steps()
         return self.plan
+
+    def actions(self) -> tuple[str, ...]:
+        """The actions that the plan's machines allow. The more often one is listed, the more often it is drawn."""
+        machines = self.plan.machines
+        actions = ENCLOSING + COMMANDS
+        if machines.has_own_clocks:
+            actions += 3 * (tuple(CLOCK_FAULTS) if machines.nodes > 1 else ("wrong clocks",))
+        if machines.is_simulated and machines.nodes > 1:
+            actions += (*IMPAIRMENTS, "isolate", "cut link")
+        return actions
+
+    def add_idle_steps(self) -> None:
+        for queue in self.queues_for("store offsets"):
+            if self.chance(0.6):
+                self.plan.idle_steps.append(Step("store offsets", queue=queue.name))
+        if self.chance(0.25):
+            action = self.random.choice(IDLE_FAULTS)
+            self.plan.idle_steps.append(Step(action, nodes=self.draw_nodes(action)))
+
+    def draw_nodes(self, action: str) -> list[str]:
+        machines = self.plan.machines
+        counts = {"kill all": machines.nodes, "wrong clocks": machines.nodes, "kill majority": machines.nodes // 2 + 1, "cut link": 2}
+        return self.random.sample(machines.names, counts.get(action, 1))
 
     def add_queue(self, label: str) -> None:
         queue = Queue(label, self.random.choice(["classic"] * 4 + ["quorum"] * 3 + ["stream"] * 2))
@@ -101,6 +129,7 @@ class Generator:
         admitting = [it for it in later if it.name not in self.blocking]
         if admitting and queue.type != "stream" and self.chance(0.6):
             dead_letters = self.add_route(self.random.choice(admitting), self.random.choice([1, 1, 2]), for_dead_letters=True)
+            self.dead_lettering.add(queue.name)
         settings.configure(self.random, self.plan.machines, queue, dead_letters)
         if can_block_forever(queue, queue.policy):
             self.blocking.add(queue.name)
@@ -108,7 +137,8 @@ class Generator:
         durable = [it.name for it in later if it.lifetime == "durable"]
         if durable and queue.lifetime == "durable":
             target = self.random.choice(durable)
-            if target not in self.blocking and self.chance(0.15):
+            # A stream has no other route to a queue.
+            if target not in self.blocking and self.chance(0.45 if queue.type == "stream" else 0.15):
                 targets.append(self.add_shovel(queue, target))
             if queue.type != "stream" and self.chance(0.5):
                 self.parking[queue.name] = self.random.choice(durable)
@@ -121,7 +151,8 @@ class Generator:
         if is_policy:
             shovel = {"dest-uri": "amqp://", "dest-queue": target, "dest-predeclared": True}
             source.policy = {"mode": "remote", "apply-to": "queues", "remote": {"shovel": shovel}}
-        self.plan.shovels.append(Shovel(source.name, target, is_policy))
+        offset = self.random.choice(["first", "next", None]) if source.type == "stream" and not is_policy else None
+        self.plan.shovels.append(Shovel(source.name, target, is_policy, offset))
         return target
 
     def add_route(self, first: Queue, width: int, kind: str = "", for_dead_letters: bool = False) -> Route:
@@ -171,9 +202,9 @@ class Generator:
             sizes = [min(it, MAX_STREAM_MESSAGE) for it in sizes]
         batch = choice([1, 1, 5, 20, 100])
         copies = len(route.queues) * publishers
-        seconds_each = copies * max(1 / MESSAGES_PER_SECOND, sum(sizes) / len(sizes) / BYTES_PER_SECOND)
+        seconds_each = copies * max(1 / self.rate, sum(sizes) / len(sizes) / BYTES_PER_SECOND)
         return Publisher(name, protocol, route, self.random.randrange(self.plan.machines.nodes), style, batch,
-                         pause=round(min(batch * seconds_each * self.slowdown, 4), 3), max_messages=max(batch, int(MAX_SECONDS / seconds_each)),
+                         pause=round(min(batch * seconds_each, MAX_PAUSE), 3), max_messages=max(batch, int(MAX_SECONDS / seconds_each)),
                          sizes=sizes, attributes=attributes, reconnect_after=choice([None, None, 1.0, 5.0]))
 
     def add_consumers(self, queue: Queue) -> None:
@@ -192,9 +223,9 @@ class Generator:
             protocol = "amqp091"
         else:
             protocol = choice(["amqp091", "amqp091", "amqp10", "stomp", *(["kafka", "stream"] if queue.type == "stream" else [])])
-        consumer = Consumer(name, protocol, queue.name, self.random.randrange(self.plan.machines.nodes), prefetch=choice([1, 3, 20, 500]),
+        consumer = Consumer(name, protocol, queue.name, self.random.randrange(self.plan.machines.nodes), prefetch=choice([1, 3, 20, 500, 2000]),
                             starts_after=choice([0, 0, 0, 2, 8]), reconnect_after=choice([None, None, None, 0.7, 4.0]),
-                            drops_connection=self.chance(0.4))
+                            leaves_by=choice(["close", "close", "drop"]))
         if protocol in VERDICTS and not queue.is_temporary and self.chance(0.2):
             consumer.colour = choice(settings.COLOURS)
         if queue.type == "stream":
@@ -214,16 +245,31 @@ class Generator:
         can_poll = protocol == "amqp091" and queue.lifetime == "durable" and "x-single-active-consumer" not in queue.arguments
         if can_poll and not consumer.colour and self.chance(0.15):
             consumer.style = "get"
+        if protocol == "amqp091" and consumer.style == "consume" and not queue.is_temporary:
+            self.add_channel_habits(consumer)
+        # With a dead-letter exchange, this verdict equals `reject`.
+        if protocol == "amqp10" and queue.name not in self.dead_lettering and self.chance(0.3):
+            consumer.verdicts["decline"] = 1
         return consumer
+
+    def add_channel_habits(self, consumer: Consumer) -> None:
+        if consumer.queue in self.parking and self.chance(0.6):
+            consumer.style = "transaction"
+            consumer.forwards_to = self.parking[consumer.queue]
+            consumer.verdicts["forward"] = 10
+        if self.chance(0.35):
+            consumer.leaves_by = "cancel"
+            consumer.reconnect_after = self.random.choice([0.2, 0.7])
 
     def draw_step(self, actions: tuple[str, ...]) -> Step | None:
         """A step, or None if the plan has no object for the action that was drawn."""
         action = self.random.choice(actions)
         step = Step(action, delay=round(self.random.uniform(0.2, 1.5), 2))
         machines = self.plan.machines
-        count = {"kill all": machines.nodes, "kill majority": machines.nodes // 2 + 1, "cut link": 2}.get(action, 1)
-        if action in (*FAULTS, *IMPAIRMENTS, "node drain", "disconnect"):
-            step.nodes = self.random.sample(machines.names, count)
+        if action in (*FAULTS, *IMPAIRMENTS, *CLOCK_FAULTS, "node drain", "disconnect"):
+            step.nodes = self.draw_nodes(action)
+        elif action == "invalid policies":
+            step.policy = settings.draw_invalid_definitions(self.random)
         elif action not in ("queues rebalance", "queues verify", "declare"):
             candidates = self.queues_for(action)
             if not candidates:
@@ -240,9 +286,9 @@ class Generator:
             step.duration = self.random.choice([0, 0.5, 2.5])
             if self.chance(0.6):
                 step.during = self.draw_step(COMMANDS if action in FAULTS else FAULTS + COMMANDS)
-        if action in IMPAIRMENTS:
-            step.duration = self.random.choice([0, 0.5, 3, 8, 20])
-            step.millis = self.random.choice(IMPAIRMENTS[action])
+        if sizes := (IMPAIRMENTS | CLOCK_FAULTS).get(action):
+            step.duration = self.random.choice([0, 0.5, 3, 8, 20] if action in IMPAIRMENTS else [0.5, 3])
+            step.millis = self.random.choice(sizes)
             if self.chance(0.4):
                 step.during = self.draw_step(COMMANDS)
         return step
@@ -262,7 +308,11 @@ class Generator:
             case "policy primary":
                 valid = [it for it in lasting if "primary-backup" in it.policy]
             case "shovel delete":
-                valid = [self.plan.queue(it.source) for it in self.plan.shovels if not it.is_policy]
+                # A stream's new shovel would skip messages, unless it begins with the first.
+                valid = [self.plan.queue(it.source) for it in self.plan.shovels
+                         if not it.is_policy and (it.offset == "first" or self.plan.queue(it.source).type != "stream")]
+            case "store offsets":
+                valid = [it for it in lasting if it.type == "stream"]
             case _:
                 valid = lasting
         fed = {name for publisher in self.plan.publishers for name in publisher.route.queues}

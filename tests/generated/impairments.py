@@ -1,4 +1,4 @@
-"""The faults of a simulated plan that leave all nodes running; see REPLICATION.md §6.12 to §6.14."""
+"""The faults of a simulated plan that leave all nodes running; see REPLICATION.md §6.13 and §6.14."""
 
 import contextlib
 import itertools
@@ -29,7 +29,7 @@ def paths_of(step: Step, nodes: list[str]) -> list[tuple[str, str]]:
 @contextlib.contextmanager
 def injected(step: Step, nodes: list[str]) -> Iterator[None]:
     """Applies the step's fault during a block, and proves that it has had an effect."""
-    machine_faults = {"freeze": {"is_frozen": True}, "slow disk": {"sync_ms": step.millis}, "wrong clock": {"clock_error_ms": step.millis},
+    machine_faults = {"freeze": {"is_frozen": True}, "slow disk": {"sync_ms": step.millis},
                       "starve": {"run_ms": 50, "pause_ms": step.millis}}.get(step.action)
     path_faults = {"delay_ms": step.millis} if step.action == "slow network" else {"is_cut": True}
     machines = step.nodes if machine_faults else []
@@ -43,8 +43,8 @@ def injected(step: Step, nodes: list[str]) -> Iterator[None]:
         yield
     finally:
         effects = sum(map(simulation.set_machine, machines)) + sum(itertools.starmap(simulation.set_path, paths))
-    # The alarm of a wrong clock is its proof. A short fault may meet no packet and no write.
-    if not effects and step.action != "wrong clock" and time.monotonic() - started > 5:
+    # A short fault may meet no packet and no write.
+    if not effects and time.monotonic() - started > 5:
         raise Failed(f"{step.action} of {step.nodes} has had no effect")
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.generated.cluster import PlannedCluster
+from tests.generated.generator import CLOCK_FAULTS
 from tests.generated.ledger import Ledger
 from tests.generated.oracle import reports
 from tests.generated.oracle.history import History, Violation
@@ -84,7 +85,7 @@ class Inspector:
         if any(it.action == "disk alarm" and it.end > time.monotonic() for it in history.faults):
             # The health check of alarms must pass before this fault counts as ended.
             excused.add("disk")
-        if any(it.action == "wrong clock" and it.end > time.monotonic() - RECOVERY_SECONDS for it in self.ledger.operations):
+        if any(it.action in CLOCK_FAULTS and it.end > time.monotonic() - RECOVERY_SECONDS for it in self.ledger.operations):
             excused.add("clock")
         if self.truth.asynchronous:
             excused.add("max-lag")

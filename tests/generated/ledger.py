@@ -26,6 +26,8 @@ class Session:
     error: str = ""
     # When it broke. That is after its end if it broke while the client was closing it.
     broke: float = NEVER
+    # Its consumer was cancelled, and has then settled all messages that had reached it.
+    is_drained: bool = False
 
 
 @dataclass
@@ -41,6 +43,8 @@ class Message:
     # One of unknown, confirmed, refused and aborted.
     outcome: str = "unknown"
     is_resent: bool = False
+    # The bytes that count towards a queue's `max-length-bytes` besides the body, if its client knows them.
+    overhead: int | None = None
     colour: str | None = None
     group: str | None = None
     # For deduplication and compaction.
@@ -58,10 +62,13 @@ class Delivery:
     # None if the protocol has no such flag.
     redelivered: bool | None = False
     is_intact: bool = True
-    # `ack` and `reject` remove the message. `fail` (basic.reject, AMQP 1.0's delivery-failed), `nack` and `release` requeue it.
+    # `ack`, `forward` and `reject` remove the message. `fail` (basic.reject, AMQP 1.0's delivery-failed), `nack`, `release` and
+    # `decline` (AMQP 1.0's undeliverable-here) requeue it.
     verdict: str = ""
     # Taken before the verdict is sent.
     settled: float = NEVER
+    # The verdict is part of a transaction whose commit has not succeeded.
+    is_uncommitted: bool = False
 
 
 @dataclass
@@ -79,7 +86,9 @@ class Operation:
     messages: list[str] | None = None
     policy: Table = field(default_factory=dict)
     succeeded: bool = False
-    # A pause is certain between these times.
+    # The error of the clocks, in seconds.
+    clock_error: float = 0.0
+    # A pause is certain between these times, and a frozen process has run outside them.
     effective_from: float = NEVER
     effective_until: float = NEVER
 
@@ -112,13 +121,15 @@ class Ledger:
     operations: list[Operation] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
     censuses: list[Census] = field(default_factory=list)
-    # From then on there are no faults or publishes, and consumers stay and acknowledge everything.
+    # From then on there are no publishes, and consumers stay and acknowledge everything.
     calm_from: float = NEVER
+    # They have caught up, and leave.
+    calm_until: float = NEVER
     end: float = NEVER
 
     def to_json_lines(self) -> str:
         """One line for each record, so that a search for a message's ID shows its history."""
-        lines = [json.dumps({"calm_from": self.calm_from, "end": self.end})]
+        lines = [json.dumps({"calm_from": self.calm_from, "calm_until": self.calm_until, "end": self.end})]
         for records in (self.operations, self.sessions, self.messages, self.deliveries, self.sightings, self.censuses):
             lines += [json.dumps({"record": type(it).__name__} | dataclasses.asdict(it)) for it in records]
         return "\n".join(lines) + "\n"

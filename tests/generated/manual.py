@@ -29,6 +29,8 @@ class Key:
     by_type: dict[str, Treatment]
     # One of lower, higher, operator and policy. It is empty if operator policies refuse the key.
     operator_winner: str
+    # The numbers next to the range of valid values, if it has bounds.
+    invalid_numbers: list[int]
 
 
 @functools.cache
@@ -48,13 +50,21 @@ def winner_in(cell: str) -> str:
     return found[1] if found else ""
 
 
+def numbers_beside(values: str) -> list[int]:
+    bounds = re.fullmatch(r"(?:at least )?(\d+)(?: to (\d+))?", values.replace("a non-negative number", "at least 0"))
+    if not bounds:
+        return []
+    return [int(bounds[1]) - 1, *([int(bounds[2]) + 1] if bounds[2] else [])]
+
+
 @functools.cache
 def keys() -> dict[str, Key]:
     """The effect and the precedence of each key."""
     found = {}
     for name, (values, *cells, operator) in policy_tables()["Keys by queue type"].items():
         treatments = [Treatment(it.startswith("Applies"), "†" in it, "refused" in it.lower(), winner_in(it)) for it in cells]
-        found[name] = Key(values == "Only an argument", dict(zip(QUEUE_TYPES, treatments, strict=True)), winner_in(operator))
+        by_type = dict(zip(QUEUE_TYPES, treatments, strict=True))
+        found[name] = Key(values == "Only an argument", by_type, winner_in(operator), numbers_beside(values))
     return found
 
 

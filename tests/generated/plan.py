@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 Table = dict[str, Any]
-# Mirrored queues that only check whether the cluster serves during a fault. Their leaders are on different nodes.
+# Mirrored queues that only check whether the cluster serves during a fault.
 PROBES = ("probe-1", "probe-2", "probe-3")
 
 
@@ -25,6 +25,8 @@ class Machines:
     # The seed of the delays that the nodes inject where their tasks race.
     delays: int | None = None
     is_simulated: bool = False
+    # The plan can set each node's wall clock. Outside the simulator, that needs libfaketime.
+    has_own_clocks: bool = False
 
     @property
     def names(self) -> list[str]:
@@ -68,6 +70,8 @@ class Shovel:
     target: str
     # Defined by the source's policy instead of a parameter.
     is_policy: bool = False
+    # The parameter's `x-stream-offset`, if the source is a stream.
+    offset: str | None = None
 
 
 @dataclass
@@ -95,8 +99,10 @@ class Consumer:
     protocol: str
     queue: str
     node: int = 0
-    # One of consume, no-ack and get.
+    # One of consume, no-ack, get and transaction.
     style: str = "consume"
+    # The queue to which its transactions publish the messages with the verdict `forward`.
+    forwards_to: str = ""
     prefetch: int = 10
     # The weights of its verdicts; see `ledger.Delivery`.
     verdicts: dict[str, int] = field(default_factory=lambda: {"ack": 1})
@@ -110,8 +116,13 @@ class Consumer:
     priority: int | None = None
     starts_after: float = 0.0
     reconnect_after: float | None = None
-    # It leaves without the protocol's closing handshake.
-    drops_connection: bool = False
+    # It leaves with the protocol's handshake (`close`), without it (`drop`), or settles all messages after a `cancel`.
+    leaves_by: str = "close"
+
+    @property
+    def is_selective(self) -> bool:
+        """Whether a queue may have to keep some messages from it."""
+        return bool(self.colour) or "decline" in self.verdicts
 
 
 @dataclass
@@ -145,6 +156,8 @@ class Plan:
     publishers: list[Publisher] = field(default_factory=list)
     consumers: list[Consumer] = field(default_factory=list)
     steps: list[Step] = field(default_factory=list)
+    # The steps between counting the remaining messages and reading them. None of them may change a count.
+    idle_steps: list[Step] = field(default_factory=list)
 
     def queue(self, name: str) -> Queue:
         return next(queue for queue in self.queues if queue.name == name)

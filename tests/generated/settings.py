@@ -12,11 +12,11 @@ LIMITS: dict[str, tuple[float, list]] = {
     "message-ttl": (0.25, [0, 50, 500, 2000, HOUR_MS]),
     "expires": (0.08, [HOUR_MS]),
     "max-length": (0.3, [0, 1, 5, 30, 200, 100_000]),
-    "max-length-bytes": (0.2, [500, 20_000, 2_000_000, 1 << 30]),
-    "max-age": (0.2, ["2s", "1h"]),
-    "overflow": (0.45, ["drop-head", "reject-publish", "reject-publish", "reject-publish-dlx"]),
+    "max-length-bytes": (0.3, [500, 20_000, 2_000_000, 1 << 30]),
+    "max-age": (0.3, ["2s", "1h"]),
+    "overflow": (0.45, ["drop-head", "drop-head", "reject-publish", "reject-publish", "reject-publish-dlx"]),
     "dead-letter-strategy": (0.3, ["at-most-once", "at-least-once"]),
-    "delivery-limit": (0.3, [-1, 0, 1, 3, 50]),
+    "delivery-limit": (0.4, [-1, 0, 0, 1, 3, 50]),
     "consumer-timeout": (0.12, [3000, HOUR_MS]),
     "consumer-disconnected-timeout": (0.1, [100, 3000]),
     "delayed-retry-min": (0.2, [20, 300]),
@@ -56,6 +56,18 @@ def some(random: Random, choices: dict[str, list], probability: float = 0.4) -> 
 
 def draw_limits(random: Random, density: float) -> Table:
     return {key: random.choice(values) for key, (probability, values) in LIMITS.items() if random.random() < probability * density}
+
+
+def draw_conflicts(random: Random, queue: Queue) -> Table:
+    """Other values for some of the queue's arguments. Independent draws would rarely test their precedence."""
+    others = {key: [it for it in values if it != queue.arguments[f"x-{key}"]]
+              for key, (_, values) in LIMITS.items() if f"x-{key}" in queue.arguments}
+    return some(random, {key: values for key, values in others.items() if values}, 0.6)
+
+
+def draw_invalid_definitions(random: Random) -> Table:
+    """Values just outside the ranges in the manual. A policy with any one of them must be refused."""
+    return some(random, {key: row.invalid_numbers for key, row in manual.keys().items() if row.invalid_numbers}, 0.6)
 
 
 def takes_argument(queue: Queue, key: str) -> bool:
@@ -111,7 +123,7 @@ def draw_ha_keys(random: Random, machines: Machines) -> Table:
 
 def draw_policy(random: Random, machines: Machines, queue: Queue, structure: Table) -> Table:
     """A policy with Warren's keys or with RabbitMQ's. It may have keys that the queue's type ignores."""
-    keys = draw_limits(random, random.choice([0, 0.5, 1])) | structure
+    keys = draw_limits(random, random.choice([0, 0.5, 1])) | draw_conflicts(random, queue) | structure
     kinds = ["all", "queues", "streams" if queue.type == "stream" else f"{queue.type}_queues"]
     policy = some(random, {"apply-to": kinds, "priority": [-1, 5], "vhost": ["/"]})
     if random.random() < 0.3:
@@ -152,7 +164,7 @@ def draw_queue_arguments(random: Random, queue: Queue) -> Table:
     arguments |= some(random, {"x-selector": [selector(it) for it in COLOURS]}, 0.08)
     if queue.type == "classic":
         arguments |= some(random, {"x-max-priority": [1, 5, 10]}, 0.3)
-    if random.random() < 0.12:
+    if random.random() < 0.2:
         arguments["x-message-deduplication"] = True
         arguments |= some(random, {"x-cache-ttl": [200, HOUR_MS, HOUR_MS], "x-cache-size": [5]})
     return arguments

@@ -90,7 +90,7 @@ class Coverage(unittest.TestCase):
     def test_every_action_is_drawn(self) -> None:
         for is_simulated, impairments in ((False, {}), (True, generator.IMPAIRMENTS)):
             drawn = {step.action for plan in PLANS if plan.machines.is_simulated == is_simulated for step in steps_of(plan)}
-            self.assertEqual(drawn, {*generator.ENCLOSING, *generator.COMMANDS, *impairments})
+            self.assertEqual(drawn, {*generator.ENCLOSING, *generator.COMMANDS, *generator.CLOCK_FAULTS, *impairments})
 
     def test_every_protocol_publishes_and_consumes(self) -> None:
         served = {it.name for it in (manual.ROOT / "broker/protocols").iterdir() if it.is_dir()} - EXCLUDED_PROTOCOLS

@@ -20,7 +20,7 @@ class Story:
         self.plan = Plan(0, queues=[Queue("q", arguments=arguments or {}, **queue), Queue("dead")],
                          routes=[route, Route("default", "", "dead", ["dead"])], publishers=[Publisher("p", "amqp091", route)],
                          consumers=[*(Consumer(name, "amqp091", "q") for name in consumers), Consumer("d", "amqp091", "dead")])
-        self.ledger = Ledger(calm_from=90, end=END)
+        self.ledger = Ledger(calm_from=90, calm_until=95, end=END)
         self.sessions: dict[str, Session] = {}
 
     def session(self, client: str, **fields: Any) -> Session:
@@ -40,6 +40,13 @@ class Story:
     def deliver(self, number: int, client: str, time: float, verdict: str = "ack", holds: float = 0.01, **fields: Any) -> "Story":
         self.session(client)
         self.ledger.deliveries.append(Delivery(f"p-{number}", client, time, verdict=verdict, settled=time + holds, **fields))
+        return self
+
+    def read_late(self, *numbers: int) -> "Story":
+        """The final reader gets these messages."""
+        self.session("final-q", opened=96, attached=96)
+        for number in numbers:
+            self.deliver(number, "final-q", 97)
         return self
 
     def operate(self, action: str, start: float, end: float, **fields: Any) -> "Story":
@@ -79,10 +86,48 @@ class Losses(OracleTest):
         self.expect(Story(arguments).publish(1).deliver(1, "d", 7))
 
     def test_drop_head_removes_only_the_oldest(self) -> None:
-        self.expect(Story({"x-max-length": 1}).publish(1, 2).deliver(2, "a", 3))
-        self.expect(Story({"x-max-length": 1}).publish(1, 2).deliver(1, "a", 3), "lost")
-        self.expect(Story({"x-max-length-bytes": 9000}).publish(1, 2, size=5000).deliver(2, "a", 3))
-        self.expect(Story({"x-max-length-bytes": 9000}).publish(1, 2).deliver(2, "a", 3), "lost")
+        self.expect(Story({"x-max-length": 1}).publish(1, 2).read_late(2))
+        self.expect(Story({"x-max-length": 1}).publish(1, 2).read_late(1), "lost")
+
+    def test_a_byte_limit_counts_what_the_publisher_has_sent(self) -> None:
+        for overhead, rules in ((0, ["lost"]), (1, []), (None, [])):
+            self.expect(Story({"x-max-length-bytes": 200}).publish(1, 2, size=100, overhead=overhead).read_late(2), *rules)
+
+    def test_drop_head_keeps_what_a_consumer_has_room_for(self) -> None:
+        story = Story({"x-max-length": 1}).publish(1, 2).deliver(2, "a", 3)
+        for prefetch, rules in ((1, []), (2, ["lost"])):
+            story.plan.consumers[0].prefetch = prefetch
+            self.expect(story, *rules)
+
+    def test_an_overtaken_message_cannot_expire_later(self) -> None:
+        story = Story({"x-message-ttl": 5000}).publish(1, 2).deliver(2, "a", 3)
+        self.expect(story, "lost")
+        story.session("b", ended=4, ending="dropped")
+        self.expect(story)
+
+    def test_only_an_error_of_all_clocks_shortens_a_ttl(self) -> None:
+        for error, rules in ((0, ["lost", "stray"]), (8, [])):
+            story = Story(DEAD_LETTERS | {"x-message-ttl": 5000}).publish(1).operate("wrong clocks", 2, 4, clock_error=error)
+            self.expect(story.deliver(1, "d", 3), *rules)
+        story = Story(DEAD_LETTERS | {"x-message-ttl": 5000}).operate("wrong clocks", 2, 4, clock_error=20)
+        self.expect(story.publish(10).deliver(1, "d", 11), "lost", "stray")
+
+    def test_a_cancellation_exceeds_no_delivery_limit(self) -> None:
+        for is_drained, rules in ((False, []), (True, ["lost"])):
+            story = Story({"x-delivery-limit": 0}, type="quorum").publish(1)
+            story.session("a", ended=2, is_drained=is_drained)
+            self.expect(story, *rules)
+
+    def test_a_failed_transaction_keeps_the_message_that_it_has_acknowledged(self) -> None:
+        def story(is_uncommitted: bool) -> Story:
+            result = Story().publish(1).deliver(1, "a", 2, "forward", is_uncommitted=is_uncommitted)
+            result.plan.consumers[0].forwards_to = "dead"
+            return result
+
+        self.expect(story(True), "lost")
+        self.expect(story(True).deliver(1, "b", 3, redelivered=True))
+        self.expect(story(False).deliver(1, "d", 3))
+        self.expect(story(False).deliver(1, "d", 3).deliver(1, "b", 4, redelivered=True), "duplicate")
 
     def test_reject_publish_never_removes_a_queued_message(self) -> None:
         self.expect(Story({"x-max-length": 1, "x-overflow": "reject-publish"}).publish(1, 2).deliver(2, "a", 3), "lost")
@@ -119,6 +164,7 @@ class Losses(OracleTest):
             story = Story(lifetime="exclusive").publish(1)
             story.session("a", ended=ended)
             self.expect(story, *rules)
+            self.expect(story.operate("freeze", 2, 4, nodes=["node-1"]), *rules)
 
     def test_a_selector_or_a_known_key_keeps_a_message_out(self) -> None:
         self.expect(Story({"x-selector": "colour = 'red'"}).publish(1, colour="blue"))
@@ -155,6 +201,12 @@ class Publishes(OracleTest):
             story.session("a", ended=3, ending="broken")
             self.expect(story, *rules)
 
+    def test_consumers_survive_a_brief_freeze_of_their_node(self) -> None:
+        for end, rules in ((4, ["disconnected"]), (20, [])):
+            story = Story().operate("freeze", 2, end, nodes=["node-1"], effective_from=2, effective_until=end)
+            story.session("a", ended=end, ending="broken")
+            self.expect(story, *rules)
+
     def test_a_consumer_timeout_does_not_fire_early(self) -> None:
         for ended, rules in ((6, []), (4, ["disconnected"])):
             story = Story({"x-consumer-timeout": 5000})
@@ -176,6 +228,10 @@ class Deliveries(OracleTest):
 
     def test_a_redelivery_is_marked(self) -> None:
         self.expect(Story().publish(1).deliver(1, "a", 2, "nack").deliver(1, "b", 3), "unmarked")
+
+    def test_a_declined_message_goes_to_another_link(self) -> None:
+        for client, rules in (("a", ["declined"]), ("b", [])):
+            self.expect(Story().publish(1).deliver(1, "a", 2, "decline").deliver(1, client, 3, redelivered=True), *rules)
 
     def test_a_dead_letter_arrives_once_despite_a_failover(self) -> None:
         story = Story(DEAD_LETTERS).publish(1).deliver(1, "a", 2, "reject").operate("kill", 2, 4, nodes=["node-2"]).deliver(1, "d", 3)
@@ -318,6 +374,10 @@ class Counts(OracleTest):
     def test_the_ready_messages_are_those_that_remain(self) -> None:
         for ready, rules in ((0, ["count"]), (1, []), (2, ["count"])):
             self.expect(Story().publish(1).deliver(1, "final-q", 2).count(ready, acknowledged=1), *rules)
+
+    def test_an_idle_stream_keeps_its_messages(self) -> None:
+        for ready, rules in ((1, []), (2, ["count"])):
+            self.expect(Story({"x-max-length-bytes": 500}, type="stream").publish(1, 2).read_late(2).count(ready), *rules)
 
     def test_a_queue_without_consumers_keeps_its_limit(self) -> None:
         for kind, rules in (("quorum", []), ("classic", ["length limit"])):

@@ -100,8 +100,8 @@ def declare(plan: Plan, node: Node) -> None:
 
 def shovel_parameter(plan: Plan, source: str) -> str:
     """The value for `warren parameters set shovel`."""
-    target = next(it.target for it in plan.shovels if it.source == source)
-    value = {"src-uri": "amqp://", "src-queue": source, "src-predeclared": True, "dest-uri": "amqp://", "dest-queue": target}
-    if plan.queue(source).type == "stream":
-        value["src-consumer-args"] = {"x-stream-offset": "first"}
+    shovel = next(it for it in plan.shovels if it.source == source)
+    value: Table = {"src-uri": "amqp://", "src-queue": source, "src-predeclared": True, "dest-uri": "amqp://", "dest-queue": shovel.target}
+    if shovel.offset:
+        value["src-consumer-args"] = {"x-stream-offset": shovel.offset}
     return json.dumps(value)

@@ -23,6 +23,8 @@ from tests.support.cluster import eventually
 STANDSTILL_SECONDS = MAX_WAIT_SECONDS + 10
 # The time for publishes after the last step.
 TAIL_SECONDS = 1.5
+# A stream's size limit "is checked every second", and the removal has to be committed.
+RETENTION_SECONDS = 2
 
 
 class Trial:
@@ -66,9 +68,15 @@ class Trial:
         for shovel in self.plan.shovels:
             if not shovel.is_policy:
                 self.operator.add_shovel(shovel.source)
+        # A shovel that begins at the next message of a stream would skip those before its start.
+        eventually("running: the shovels", self.are_shovels_running)
         idle = {f"idle-{number}" for number in range(self.plan.idle_queues)}
         self.inspector.truth.queues = {it.name for it in self.lasting} | idle | set(PROBES)
         self.operator.await_truth("after the declarations")
+
+    def are_shovels_running(self) -> bool:
+        states = [it["state"] for it in self.inspector.any_node().get("/api/shovels")]
+        return len(states) >= sum(not it.is_policy for it in self.plan.shovels) and set(states) <= {"running"}
 
     def load(self) -> None:
         for worker in [*self.consumers, *self.publishers]:
@@ -163,9 +171,15 @@ class Trial:
             # No final reader can prove that a temporary queue's messages were available.
             if not has_caught_up and queue.is_temporary and (row := self.row(queue))["messages_ready"] and not row["messages_deferred"]:
                 self.inspector.violations.append(Violation("waiting", f"{queue.name} keeps ready messages beside its idle consumer"))
+        self.ledger.calm_until = time.monotonic()
         self.stop(self.consumers)
         self.inspector.truth.deleted = {it.name for it in self.plan.queues if it.lifetime in ("exclusive", "auto-delete")}
         self.operator.await_truth("after the consumers have left")
+
+    def await_retention(self, since: float) -> None:
+        """Streams apply their limits periodically, and a check that removes nothing cannot be observed."""
+        if any(it.type == "stream" for it in self.lasting):
+            time.sleep(max(0, since + RETENTION_SECONDS - time.monotonic()))
 
     def take_census(self) -> None:
         """Records the counts, empties the queues, and records their exits."""
@@ -173,8 +187,13 @@ class Trial:
         for queue in self.lasting:
             if queue.name not in shovelled and not self.await_progress(lambda: not self.row(queue)["messages_unacknowledged"], []):
                 self.inspector.violations.append(Violation("count", f"{queue.name} has unacknowledged messages, but no consumer"))
+        self.await_retention(self.ledger.calm_from)
         censuses = [Census(queue.name, self.row(queue)["messages_ready"]) for queue in self.lasting]
         self.explain_queues()
+        for step in self.plan.idle_steps:
+            self.operator.perform(step)
+        if self.plan.idle_steps:
+            self.await_retention(self.ledger.operations[-1].end)
         for worker in self.final_readers:
             worker.start()
         self.await_attached(self.final_readers)

@@ -14,6 +14,7 @@ from tests.generated.ledger import NEVER, Delivery, Ledger, Message, Session
 from tests.generated.plan import Consumer, Plan, Publisher
 
 Ports = dict[str, dict[str, int]]
+Held = list[tuple[base.Incoming, Delivery]]
 # How long a consumer waits for a delivery before it settles an incomplete batch.
 IDLE_SECONDS = 0.1
 RETRY_SECONDS = 0.3
@@ -119,8 +120,9 @@ class ConsumingWorker(Worker):
             # The queue lives on the node that declared it.
             self.nodes = itertools.repeat(next(self.nodes))
         self.last_delivery = -NEVER
-        # The size of each message, as the publishers have recorded it.
-        self.sizes: dict[str, int] = {}
+        self.has_declined = False
+        # The messages that the publishers have recorded, by ID.
+        self.messages: dict[str, Message] = {}
 
     @property
     def is_calm(self) -> bool:
@@ -140,31 +142,48 @@ class ConsumingWorker(Worker):
     def record(self, session: Session, incoming: base.Incoming) -> Delivery:
         self.last_delivery = time.monotonic()
         name = base.name_in(incoming.body)
-        self.sizes |= {it.id: it.size for it in self.ledger.messages[len(self.sizes):]}
-        is_intact = incoming.body == base.body_of(name, self.sizes.get(name, 0))
-        delivery = Delivery(name, session.id, self.last_delivery, incoming.redelivered, is_intact)
+        self.messages |= {it.id: it for it in self.ledger.messages[len(self.messages):]}
+        is_intact = name in self.messages and incoming.body == base.body_of(name, self.messages[name].size)
+        delivery = Delivery(name, session.id, incoming.arrived, incoming.redelivered, is_intact)
         if self.consumer.style == "no-ack":
             delivery.verdict = "ack"
             delivery.settled = delivery.time
         self.ledger.deliveries.append(delivery)
         return delivery
 
-    def settle(self, receiver: base.Receiver, held: list[tuple[base.Incoming, Delivery]]) -> None:
+    def settle(self, receiver: base.Receiver, held: Held) -> None:
+        is_transaction = self.consumer.style == "transaction"
         weights = {"ack": 1} if self.is_calm else self.consumer.verdicts
         if not self.is_calm:
             time.sleep(self.consumer.work_time)
         for incoming, delivery in held:
+            delivery.is_uncommitted = is_transaction
             delivery.settled = time.monotonic()
             delivery.verdict = self.random.choices(list(weights), list(weights.values()))[0]
+            self.has_declined |= delivery.verdict == "decline"
+            if delivery.verdict == "forward":
+                receiver.forward(self.messages[delivery.message])
             receiver.settle(incoming, delivery.verdict)
+        if is_transaction:
+            receiver.commit()
+            for _, delivery in held:
+                delivery.is_uncommitted = False
         held.clear()
 
-    def consume(self, receiver: base.Receiver, session: Session) -> None:
-        """Returns when it is time to leave, possibly with unsettled messages."""
-        held: list[tuple[base.Incoming, Delivery]] = []
-        hoard: list[tuple[base.Incoming, Delivery]] = []
-        leaves_at = session.attached + (self.consumer.reconnect_after or NEVER)
-        while not self.stopping.is_set() and (self.is_calm or time.monotonic() < leaves_at):
+    def stays(self, session: Session) -> bool:
+        if self.stopping.is_set():
+            return False
+        if self.is_calm:
+            # Only a new link gets the declined messages again.
+            return not self.has_declined
+        return time.monotonic() < session.attached + (self.consumer.reconnect_after or NEVER)
+
+    def consume(self, receiver: base.Receiver, session: Session) -> Held:
+        """Returns the unsettled messages when it is time to leave."""
+        held: Held = []
+        hoard: Held = []
+        self.has_declined = False
+        while self.stays(session):
             incoming = receiver.receive(IDLE_SECONDS)
             if incoming:
                 delivery = self.record(session, incoming)
@@ -175,14 +194,22 @@ class ConsumingWorker(Worker):
                 hoard.clear()
             if held and (not incoming or len(held) >= self.consumer.batch):
                 self.settle(receiver, held)
+        return hoard + held
+
+    def drain(self, receiver: base.Receiver, session: Session, held: Held) -> None:
+        """Cancels the consumer, and settles all messages that have reached it."""
+        receiver.cancel()
+        while incoming := receiver.receive(0):
+            held.append((incoming, self.record(session, incoming)))
+        self.settle(receiver, held)
 
     def connect(self, node: str) -> None:
         receiver = PROTOCOLS[self.consumer.protocol].Receiver(self.ports[node], self.plan, self.consumer)
         with self.recorded(node, receiver) as session:
             receiver.attach()
             session.attached = time.monotonic()
-            self.consume(receiver, session)
-            if self.consumer.drops_connection and not self.is_calm:
+            held = self.consume(receiver, session)
+            if self.consumer.leaves_by == "drop" and not self.is_calm:
                 session.ending = "dropped"
                 return
             if self.consumer.style == "no-ack":
@@ -191,5 +218,8 @@ class ConsumingWorker(Worker):
                     self.record(session, incoming)
             # The broker may give the unsettled messages to others from here on.
             session.ended = time.monotonic()
+            if self.consumer.leaves_by == "cancel":
+                self.drain(receiver, session, held)
             receiver.close()
+            session.is_drained = self.consumer.leaves_by == "cancel"
             session.ending = "closed"

@@ -232,7 +232,7 @@ SOAK = [
           [python('churn/run.py --scale "${SCALE:-1}"')], in_slice={"SCALE": "0.2"}),
     Suite("membership-simulation", 'Real Raft, gossip and leases in virtual time (SEEDS=300, OPTIONS="--seed 1 --log")', "build",
           ['tests/membership-simulation/run.sh "$@"'], in_slice={"SEEDS": "4"}),
-    Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python",
+    Suite("soak-generated", 'Random workloads and faults, judged by the manual (SEEDS=40 MINUTES=60, OPTIONS="--seed 1")', "python drills",
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
     Suite("node-simulation", 'The same in virtual time, with faults of networks, disks and clocks (SEEDS=60, OPTIONS="--seed 1")',
           "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "1"}),

@@ -12,6 +12,8 @@ from tests.generated.clients import base
 from tests.generated.ledger import Message
 from tests.generated.plan import Publisher
 
+CONSUMER_TAG = "c"
+
 
 class Connection:
     """A connection with one channel. Its event loop runs only while the caller waits."""
@@ -72,6 +74,11 @@ class Connection:
         self.pika.ioloop.close()
 
 
+def properties_of(message: Message, key: str) -> pika.BasicProperties:
+    expiration = None if message.ttl_ms is None else str(message.ttl_ms)
+    return pika.BasicProperties(delivery_mode=2, headers=base.headers_of(message, key), priority=message.priority, expiration=expiration)
+
+
 class Sender(base.Sender):
     def __init__(self, ports: dict[str, int], publisher: Publisher) -> None:
         self.publisher = publisher
@@ -95,16 +102,16 @@ class Sender(base.Sender):
         self.connection.wake()
 
     def properties(self, message: Message, floor: int) -> pika.BasicProperties:
-        headers = base.headers_of(message, self.publisher.route.key)
+        properties = properties_of(message, self.publisher.route.key)
         if self.publisher.style == "resend":
             session = hashlib.sha256(self.publisher.name.encode()).digest()[:16]
-            headers["x-warren-sequence"] = session + struct.pack(">QQ", message.number, floor)
-        expiration = None if message.ttl_ms is None else str(message.ttl_ms)
-        return pika.BasicProperties(delivery_mode=2, headers=headers, priority=message.priority, expiration=expiration)
+            properties.headers["x-warren-sequence"] = session + struct.pack(">QQ", message.number, floor)
+        return properties
 
     def send(self, batch: list[Message], commits: bool) -> None:
         route = self.publisher.route
         for message in batch:
+            message.overhead = 0
             properties = self.properties(message, floor=batch[0].number)
             self.channel.basic_publish(route.exchange, route.key, base.body_of(message.id, message.size), properties)
             self.published += 1
@@ -139,7 +146,9 @@ class Receiver(base.Receiver):
         arguments = {"x-selector": self.consumer.colour and settings.selector(self.consumer.colour), "x-priority": self.consumer.priority,
                      "x-stream-offset": "first" if queue.type == "stream" else None}
         call(self.channel.basic_qos, prefetch_count=self.consumer.prefetch)
-        call(self.channel.basic_consume, queue.name, self.on_message, auto_ack=self.consumer.style == "no-ack",
+        if self.consumer.style == "transaction":
+            call(self.channel.tx_select)
+        call(self.channel.basic_consume, queue.name, self.on_message, auto_ack=self.consumer.style == "no-ack", consumer_tag=CONSUMER_TAG,
              arguments={name: value for name, value in arguments.items() if value is not None})
 
     def on_empty(self, _: object) -> None:
@@ -161,7 +170,7 @@ class Receiver(base.Receiver):
     def settle(self, incoming: base.Incoming, verdict: str) -> None:
         if self.connection.error:
             raise base.Broken(repr(self.connection.error))
-        if verdict == "ack":
+        if verdict in ("ack", "forward"):
             self.channel.basic_ack(incoming.tag)
         elif verdict == "nack":
             self.channel.basic_nack(incoming.tag)
@@ -169,6 +178,17 @@ class Receiver(base.Receiver):
             self.channel.basic_reject(incoming.tag, requeue=verdict == "fail")
         # pika writes only while its loop runs.
         self.connection.run(0)
+
+    def forward(self, message: Message) -> None:
+        target = self.consumer.forwards_to
+        self.channel.basic_publish("", target, base.body_of(message.id, message.size), properties_of(message, target))
+
+    def commit(self) -> None:
+        self.connection.call(self.channel.tx_commit)
+
+    def cancel(self) -> None:
+        # pika's own method would reject the deliveries that precede the reply.
+        self.connection.call(self.channel._rpc, spec.Basic.Cancel(CONSUMER_TAG), acceptable_replies=[spec.Basic.CancelOk])
 
     def flush(self) -> None:
         # pika discards the deliveries that follow a cancel, so a request to the same queue marks their end instead.

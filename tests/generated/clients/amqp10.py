@@ -9,23 +9,27 @@ from tests.generated.clients import base
 from tests.generated.ledger import Message
 from tests.generated.plan import Publisher
 
-OUTCOMES = {"ack": "accepted", "reject": "rejected", "release": "released", "fail": "modified"}
+# The outcome of each verdict, and its fields.
+OUTCOMES = {"ack": ("accepted", {}), "reject": ("rejected", {}), "release": ("released", {}), "fail": ("modified", {"failed": True}),
+            "decline": ("modified", {"undeliverable": True})}
 
 
 def quoted(name: str) -> str:
     return urllib.parse.quote(name, safe="")
 
 
+def bare_message(message: Message, key: str) -> bytes:
+    application = {name: value for name, value in base.headers_of(message, key).items() if not name.startswith("x-")}
+    properties = {"group_id": message.group} if message.group else None
+    return wire.message(base.body_of(message.id, message.size), properties=properties, application=application)
+
+
 def encode(message: Message, key: str) -> bytes:
     """The sections of a message. Headers that instruct the broker are annotations."""
-    headers = base.headers_of(message, key)
-    headers.pop("x-group-id", None)
+    annotations = {name: value for name, value in base.headers_of(message, key).items() if name.startswith("x-") and name != "x-group-id"}
     priority = None if message.priority is None else wire.ubyte(message.priority)
-    return wire.message(base.body_of(message.id, message.size),
-                        header={"durable": True, "priority": priority, "ttl": message.ttl_ms},
-                        annotations={name: value for name, value in headers.items() if name.startswith("x-")},
-                        properties={"group_id": message.group} if message.group else None,
-                        application={name: value for name, value in headers.items() if not name.startswith("x-")})
+    header = {"durable": True, "priority": priority, "ttl": message.ttl_ms}
+    return wire.message(header=header, annotations=annotations) + bare_message(message, key)
 
 
 class Sender(base.Sender):
@@ -36,6 +40,8 @@ class Sender(base.Sender):
         self.link = self.client.sender(f"/exchanges/{self.route.exchange}/{key}" if self.route.exchange else f"/queues/{key}")
 
     def send(self, batch: list[Message], commits: bool) -> None:
+        for message in batch:
+            message.overhead = len(bare_message(message, self.route.key)) - message.size
         numbers = [self.link.send(encode(message, self.route.key)) for message in batch]
         for number, message in zip(numbers, batch, strict=True):
             outcome = self.link.outcome(number)
@@ -75,7 +81,8 @@ class Receiver(base.Receiver):
         return base.Incoming(message.data, message.id, not (message.header and message.header.first_acquirer))
 
     def settle(self, incoming: base.Incoming, verdict: str) -> None:
-        self.client.settle(OUTCOMES[verdict], incoming.tag, **{"failed": True} if verdict == "fail" else {})
+        outcome, fields = OUTCOMES[verdict]
+        self.client.settle(outcome, incoming.tag, **fields)
         self.held -= 1
         self.link.grant(self.consumer.prefetch - self.held)
 

@@ -4,7 +4,8 @@ import abc
 import queue
 import time
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from dataclasses import dataclass, field
+from typing import Any
 
 from tests.generated.ledger import Message
 from tests.generated.plan import Consumer, Plan, Publisher
@@ -18,11 +19,14 @@ class Broken(Exception):
     """The broker has ended the session, or has not answered in time."""
 
 
-class Incoming(NamedTuple):
+@dataclass(frozen=True)
+class Incoming:
     body: bytes
     # The protocol's handle for settling the message.
     tag: Any = None
     redelivered: bool | None = None
+    # Its consumer can be busy for a long time after that, for example with a commit.
+    arrived: float = field(default_factory=time.monotonic)
 
 
 def body_of(name: str, size: int) -> bytes:
@@ -91,6 +95,18 @@ class Receiver(abc.ABC):
 
     def settle(self, incoming: Incoming, verdict: str) -> None:
         """Sends a verdict. The readers of logs have none."""
+
+    def forward(self, message: Message) -> None:
+        """Publishes a copy of a message to the consumer's target, in its transaction."""
+        raise NotImplementedError
+
+    def commit(self) -> None:
+        """Commits the transaction of the verdicts so far."""
+        raise NotImplementedError
+
+    def cancel(self) -> None:
+        """Ends the subscription. When this returns, all its deliveries are in the inbox."""
+        raise NotImplementedError
 
     def flush(self) -> None:
         """Waits until the messages that the broker has sent to a no-ack consumer are in the inbox."""

@@ -68,6 +68,7 @@ class Sender(base.Sender):
     def send(self, batch: list[Message], commits: bool) -> None:
         key = self.publisher.route.key
         for message in batch:
+            message.overhead = 0
             properties = None
             if self.connection.is_recent:
                 properties = Properties(PacketTypes.PUBLISH)

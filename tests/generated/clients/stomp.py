@@ -91,6 +91,7 @@ class Sender(base.Sender):
         destination = f"/exchange/{route.exchange}/{route.key}" if route.exchange else queue_destination(route.key)
         transaction = client.begin() if self.publisher.style == "transaction" else None
         for message in batch:
+            message.overhead = 0
             headers = base.headers_of(message, route.key)
             headers |= {"persistent": "true", "priority": message.priority, "expiration": message.ttl_ms}
             headers |= {"transaction": transaction} if transaction else {"receipt": self.connection.receipt(message)}

@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import threading
+import time
 
 from tests.amqp10 import wire as amqp10_wire
 from tests.generated.clients import amqp10, base
@@ -70,3 +71,14 @@ class Receiver(base.Receiver):
         with contextlib.suppress(OSError):
             self.client.socket.shutdown(socket.SHUT_RDWR)
         self.client.close()
+
+
+def store_offsets(ports: dict[str, int], stream: str, names: list[str]) -> None:
+    """Stores an offset for each of these consumers, as they do when they have read the stream."""
+    client = wire.Client(ports["stream"])
+    try:
+        for name in names:
+            client.send("store_offset", name, stream, wire.u64(0))
+            base.await_condition(lambda name=name: client.number("query_offset", name, stream) == [wire.OK, 0], lambda: time.sleep(0.01))
+    finally:
+        client.close()

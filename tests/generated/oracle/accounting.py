@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from tests.generated.ledger import NEVER
-from tests.generated.oracle.history import Violation
+from tests.generated.ledger import NEVER, Session
+from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
 
 
@@ -40,7 +40,8 @@ def strays(journeys: Journeys) -> Iterator[Violation]:
             wanted = {history.consumer(it.session).colour for it in deliveries} | {stored_colour if stay.is_direct else None}
             if wanted - {None, message.colour}:
                 yield Violation("selector", f"{queue} delivered {name} ({message.colour}) despite a selector")
-            if message.delay_ms and deliveries[0].time < message.sent + message.delay_ms / 1000 - CLOCK_SLACK:
+            slack = CLOCK_SLACK + history.clock_gain(message.sent, deliveries[0].time)
+            if message.delay_ms and deliveries[0].time < message.sent + message.delay_ms / 1000 - slack:
                 yield Violation("early", f"{queue} delivered {name} before its delay of {message.delay_ms} ms had passed")
 
 
@@ -69,6 +70,31 @@ def refusals(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("lost", f"{message.id} was refused by {queues[0]}, but not dead-lettered")
 
 
+def may_refuse(history: History, queue: str) -> bool:
+    return history.plan.queue(queue).is_temporary or any(it.rejects for it in history.rules(queue))
+
+
+def may_end_consumer(history: History, session: Session, broke: float) -> bool:
+    consumer = history.consumer(session.id)
+    # A get fails without a lease, and MQTT, Kafka and the stream protocol report that by closing.
+    survives_freezes = consumer.protocol in ("amqp091", "amqp10", "stomp") and consumer.style != "get"
+    has_fault = history.has_outage if survives_freezes else history.has_fault
+    if has_fault(session.opened, broke, session.node):
+        return True
+    if consumer.forwards_to and (may_refuse(history, consumer.forwards_to) or history.has_fault(session.opened, broke)):
+        return True
+    return history.may_time_out(session, session.ended)
+
+
+def may_end_publisher(history: History, session: Session, broke: float) -> bool:
+    publisher = history.publishers[session.client]
+    if history.has_fault(session.opened, broke, session.node):
+        return True
+    # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
+    has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
+    return not has_nacks and any(may_refuse(history, queue) for queue in publisher.route.queues)
+
+
 def unanswered(journeys: Journeys) -> Iterator[Violation]:
     """Guarantee 7: clients of surviving nodes keep their connections and consumers, and each publish is answered."""
     history = journeys.history
@@ -77,24 +103,16 @@ def unanswered(journeys: Journeys) -> Iterator[Violation]:
         if session.ending != "broken" or session.attached > session.ended:
             continue
         broke = session.ended if session.broke == NEVER else session.broke
-        if history.has_fault(session.opened, broke, session.node):
-            continue
         if any(it.target == session.node and it.start <= broke and it.end >= session.opened for it in disconnects):
             continue
-        if publisher := history.publishers.get(session.client):
-            # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
-            can_refuse = any(history.plan.queue(queue).is_temporary or any(it.rejects for it in history.rules(queue))
-                             for queue in publisher.route.queues)
-            has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
-            if can_refuse and not has_nacks:
-                continue
-        elif history.may_time_out(session, session.ended):
+        publisher = history.publishers.get(session.client)
+        if (may_end_publisher if publisher else may_end_consumer)(history, session, broke):
             continue
         protocol = (publisher or history.consumers[session.client]).protocol
         # These protocols report an unavailable queue or a missing lease by closing; see docs/reference/temporary-errors.md.
         if protocol not in ("amqp091", "amqp10", "stomp") and history.has_fault(session.opened, session.ended):
             continue
-        yield Violation("disconnected", f"{session.id} ({protocol}) on the healthy {session.node} ended with {session.error}")
+        yield Violation("disconnected", f"{session.id} ({protocol}) on {session.node} ended with {session.error}")
 
 
 CHECKS = (losses, strays, refusals, unanswered)

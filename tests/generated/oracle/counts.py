@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from tests.generated.ledger import NEVER, Census
 from tests.generated.oracle.history import Violation
-from tests.generated.oracle.journeys import Exit, Journeys, Stay
+from tests.generated.oracle.journeys import Journeys
+from tests.generated.oracle.stays import Exit, Stay
 from tests.generated.plan import Queue, final_reader
 
 
@@ -18,18 +19,23 @@ def ready_counts(journeys: Journeys) -> Iterator[Violation]:
     history = journeys.history
     for census in history.ledger.censuses:
         queue = history.plan.queue(census.queue)
-        if queue.type == "stream":
-            continue
         stays = journeys.stays[queue.name].values()
         sessions = [it for it in history.readers[queue.name] if it.client == final_reader(queue).name]
         read = sum(len(history.by_session.get(it.id, [])) for it in sessions)
         versions = history.rules(queue.name)
         can_grow = not all(it.is_direct for it in stays)
         can_expire = any(it.max_age is not None for it in versions) or any(it.message.ttl_ms is not None for it in stays)
-        can_shrink = can_expire or queue.name in history.shovels or (can_grow and any(it.drops_head for it in versions))
+        can_shrink = can_expire or (can_grow and any(it.drops_head for it in versions))
+        if queue.type == "stream":
+            # The count of a stream includes compacted records and those of transactions that no reader gets.
+            can_shrink |= any(it.get("cleanup-policy") for it in versions) or journeys.crowds[queue.name].has_extras
+        else:
+            can_shrink |= queue.name in history.shovels
+        if history.may_lose(queue.name, history.ledger.calm_from):
+            continue
         if (census.ready > read and not can_shrink) or (census.ready < read and not can_grow):
             yield Violation("count", f"{queue.name} reported {census.ready} ready messages, and then delivered {read}")
-        if len(history.readers[queue.name]) == len(sessions) and queue.name not in history.shovels:
+        if queue.type != "stream" and len(history.readers[queue.name]) == len(sessions) and queue.name not in history.shovels:
             extra = queue.type == "quorum" and any(it.rejects for it in versions)
             limit = max(it.keys.get("max-length", NEVER) for it in versions) + extra
             if census.ready > limit * max(it.keys.get("partitions", 1) for it in versions):

@@ -48,6 +48,19 @@ def duplicates(journeys: Journeys) -> Iterator[Violation]:
             yield Violation("unmarked", f"{queue.name} delivered {name} more than once without `redelivered`; verdicts: {verdicts}")
 
 
+def declines(journeys: Journeys) -> Iterator[Violation]:
+    """A link does not receive a message again that it has declined, even after a failover; see docs/applications/amqp10.md."""
+    history = journeys.history
+    for queue, deliveries in single_copies(journeys):
+        declining = set()
+        for delivery in deliveries:
+            session = history.sessions[delivery.session]
+            if session.id in declining and not history.is_disturbed(session, session.opened, delivery.time):
+                yield Violation("declined", f"{queue.name} delivered {delivery.message} to {session.id}, which had declined it")
+            if delivery.verdict == "decline":
+                declining.add(session.id)
+
+
 def duplicate_keys(journeys: Journeys) -> Iterator[Violation]:
     """A deduplicating queue stores no publish whose key it knows."""
     history = journeys.history
@@ -81,7 +94,8 @@ def retries(journeys: Journeys) -> Iterator[Violation]:
             returns += earlier.verdict in counted
             if None not in limits and earlier.verdict in counted and returns > max(limits):
                 yield Violation("delivery limit", f"{queue.name} delivered {later.message} after {returns} returns")
-            if earlier.verdict in ("fail", "nack") and earlier.settled <= later.time < earlier.settled + delay - CLOCK_SLACK:
+            slack = CLOCK_SLACK + history.clock_gain(earlier.settled, later.time)
+            if earlier.verdict in ("fail", "nack") and earlier.settled <= later.time < earlier.settled + delay - slack:
                 yield Violation("early", f"{queue.name} delivered {later.message} {later.time - earlier.settled:.3f} s after its requeue")
 
 
@@ -95,7 +109,8 @@ def expiries(journeys: Journeys) -> Iterator[Violation]:
         if message.ttl_ms is not None:
             lifetime = min(lifetime, message.ttl_ms / 1000)
         # MQTT resends a message even if it has expired.
-        if not queue.topic and history.sessions[deliveries[-1].session].opened > stay.arrived_by + lifetime + EXPIRY_SLACK:
+        opened = history.sessions[deliveries[-1].session].opened
+        if not queue.topic and opened > stay.arrived_by + lifetime + EXPIRY_SLACK + history.clock_lag(opened):
             yield Violation("expired", f"{queue.name} delivered {message.id} to {deliveries[-1].session} after its TTL of {lifetime} s")
 
 
@@ -116,7 +131,7 @@ def prefetches(journeys: Journeys) -> Iterator[Violation]:
     for name, deliveries in history.by_session.items():
         consumer = history.consumer(name)
         session = history.sessions[name]
-        if consumer.protocol not in ("amqp091", "amqp10", "stomp") or consumer.style != "consume":
+        if consumer.protocol not in ("amqp091", "amqp10", "stomp") or consumer.style not in ("consume", "transaction"):
             continue
         if any(it.is_partitioned for it in history.rules(consumer.queue)) or history.may_lose(consumer.queue, session.opened):
             continue
@@ -141,9 +156,9 @@ def single_active_consumers(journeys: Journeys) -> Iterator[Violation]:
             continue
         for active, other in itertools.permutations(sessions, 2):
             first = history.by_session[active.id][0].time
-            intruding = [it for it in history.by_session[other.id] if first < it.time < active.ended]
+            intruding = [it for it in history.by_session[other.id] if first < it.time < min(active.ended, other.ended)]
             if intruding and not any(history.is_disturbed(it, it.opened, intruding[0].time) for it in (active, other)):
                 yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} beside {active.id}")
 
 
-CHECKS = (duplicates, duplicate_keys, retries, expiries, pauses, prefetches, single_active_consumers)
+CHECKS = (duplicates, declines, duplicate_keys, retries, expiries, pauses, prefetches, single_active_consumers)

@@ -9,7 +9,9 @@ from tests.generated.plan import Consumer, Plan, Queue, final_reader
 
 # A client gets no reply to an acknowledgement, and an old policy ends on each leader separately. Both count as done after this time.
 COMMIT_SECONDS = 3.0
-REMOVING = ("ack", "reject")
+REMOVING = ("ack", "forward", "reject")
+# A node keeps its clients and their temporary queues for the ten seconds of `cluster.outage-grace`, including its recovery.
+BRIEF_FREEZE_SECONDS = 7.0
 
 
 class Violation(NamedTuple):
@@ -65,6 +67,19 @@ class History:
         """Whether any node, or the given one, was faulty at some time in the interval."""
         return any(it.start <= end and it.end >= start and (not node or node in it.nodes) for it in self.faults)
 
+    def has_outage(self, start: float, end: float, node: str) -> bool:
+        """Whether a fault in the interval can have closed the node's AMQP and STOMP connections."""
+        faults = [it for it in self.faults if it.start <= end and it.end >= start and node in it.nodes]
+        return not all(it.action == "freeze" and it.effective_until - it.effective_from < BRIEF_FREEZE_SECONDS for it in faults)
+
+    def clock_gain(self, start: float, end: float = NEVER) -> float:
+        """The seconds by which a deadline that was set at `start` can pass early, because all clocks were ahead (REPLICATION.md §6.12)."""
+        return max((it.clock_error for it in self.ledger.operations if it.start <= end and it.end + COMMIT_SECONDS >= start), default=0)
+
+    def clock_lag(self, time: float) -> float:
+        """The seconds by which a deadline can pass late, because the clocks were corrected before that time."""
+        return self.clock_gain(-NEVER, time)
+
     def horizon(self, time: float) -> float:
         """When a request of that time has been committed. A fault can delay that until the cluster has recovered."""
         horizon = time + COMMIT_SECONDS
@@ -84,6 +99,10 @@ class History:
         """Whether a consumer timeout may have ended the session by then. A client reads the notice after its waiting deliveries."""
         return any(session.opened + it.consumer_timeout <= time for it in self.rules(self.consumer(session.id).queue, session.opened))
 
+    def has_stayed(self, session: Session) -> bool:
+        """Whether the session has ended in order, once the queue had nothing left for it."""
+        return session.ending == "closed" and session.ended >= self.ledger.calm_until
+
     def is_disturbed(self, session: Session, start: float, end: float) -> bool:
         """Whether the broker may have taken the session's messages back without its knowledge."""
         is_broken = session.ending == "broken" and session.ended <= self.horizon(end)
@@ -91,7 +110,7 @@ class History:
 
     def is_certain(self, delivery: Delivery) -> bool:
         """Whether the delivery's verdict must have taken effect."""
-        if not delivery.verdict:
+        if not delivery.verdict or delivery.is_uncommitted:
             return False
         session = self.sessions[delivery.session]
         horizon = self.horizon(delivery.settled)

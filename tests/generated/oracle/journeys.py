@@ -4,51 +4,23 @@ import bisect
 import collections
 import itertools
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 
 from tests.generated.ledger import NEVER, Message
 from tests.generated.oracle.history import REMOVING, History
+from tests.generated.oracle.passage import Passage
 from tests.generated.oracle.rules import Rules
+from tests.generated.oracle.stays import Exit, Stay
 from tests.generated.plan import Queue, final_reader
 
-# An upper bound of the bytes that count besides the body: the bare message of AMQP 1.0, or a stream's log entry.
+# An upper bound of the bytes that count besides the body in a stream, and in a queue if the publisher does not know them.
 METADATA_BYTES = 600
 # The cluster's time and the test's differ slightly.
 CLOCK_SLACK = 0.05
 
 
-@dataclass
-class Exit:
-    """A way in which a message may have left a queue."""
-
-    reason: str
-    # The queues that must then have received it.
-    targets: Sequence[str] = ()
-    way: str = "dead-letter"
-    repeats: bool = False
-    # The targets get a copy, and the message needs another exit.
-    is_copy: bool = False
-
-
-@dataclass
-class Stay:
-    """A message's possible stay in one queue."""
-
-    message: Message
-    # Any of publish, delay, dead-letter, shovel and move.
-    ways: set[str]
-    # The manual permits several copies.
-    repeats: bool = False
-    exits: list[Exit] = field(default_factory=list)
-
-    @property
-    def is_direct(self) -> bool:
-        return self.ways == {"publish"}
-
-    @property
-    def arrived_by(self) -> float:
-        is_known = self.is_direct and self.message.outcome == "confirmed"
-        return self.message.answered if is_known else NEVER
+def counted_bytes(queue: Queue, message: Message) -> int:
+    """An upper bound of the size that counts towards `max-length-bytes`."""
+    return message.size + (METADATA_BYTES if queue.type == "stream" or message.overhead is None else message.overhead)
 
 
 class Crowd:
@@ -57,7 +29,7 @@ class Crowd:
     def __init__(self, queue: Queue, stays: list[Stay], has_markers: bool) -> None:
         stays = sorted(stays, key=lambda it: it.arrived_by)
         self.arrivals = [it.arrived_by for it in stays]
-        self.bytes_before = [0, *itertools.accumulate(it.message.size + METADATA_BYTES for it in stays)]
+        self.bytes_before = [0, *itertools.accumulate(counted_bytes(queue, it.message) for it in stays)]
         has_priorities = queue.type == "quorum" and any(it.message.priority is not None for it in stays)
         self.is_ranked = has_priorities or "x-max-priority" in queue.arguments
         # The ledger has no count of a message's copies, or of the markers and aborted records of Kafka's transactions.
@@ -87,6 +59,7 @@ class Journeys:
         self.history = history
         self.stays: dict[str, dict[str, Stay]] = {queue.name: {} for queue in history.plan.queues}
         self.crowds: dict[str, Crowd] = {}
+        self.passages: dict[str, Passage] = {}
         # Each new binding of these queues gets the recent history again.
         self.replayed = {name for route in history.plan.routes if route.kind == "x-recent-history"
                          for name in route.queues if history.plan.queue(name).is_temporary}
@@ -98,6 +71,7 @@ class Journeys:
             has_markers = any(it.protocol == "kafka" and it.style == "transaction" and queue.name in it.route.queues
                               for it in history.plan.publishers)
             self.crowds[queue.name] = Crowd(queue, list(self.stays[queue.name].values()), has_markers)
+            self.passages[queue.name] = Passage(history, queue, list(self.stays[queue.name].values()))
             for stay in self.stays[queue.name].values():
                 self.leave(queue, stay)
 
@@ -145,7 +119,7 @@ class Journeys:
         if final_reader(queue).name in readers:
             yield Exit("retained", copies, "shovel")
         for rules in history.rules(queue.name, message.sent):
-            if rules.max_age is not None and message.sent + rules.max_age <= history.ledger.end:
+            if rules.max_age is not None and message.sent + rules.max_age - history.clock_gain(message.sent) <= history.ledger.end:
                 yield Exit("expired")
             if rules.drops_head and crowd.pushes and crowd.may_exceed(rules, message.sent):
                 yield Exit("maxlen")
@@ -166,6 +140,11 @@ class Journeys:
             yield Exit("purged")
         if "ack" in verdicts:
             yield Exit("acknowledged")
+        forwards = [it for it in deliveries if it.verdict == "forward"]
+        if forwards:
+            # A commit that fails can have published the message.
+            repeats = len(forwards) > 1 or not history.is_certain(forwards[0])
+            yield Exit("acknowledged", [history.consumer(forwards[0].session).forwards_to], "shovel", repeats)
         if queue.is_temporary and self.may_be_deleted(queue, stay):
             yield Exit("deleted")
         for rules in versions:
@@ -183,11 +162,12 @@ class Journeys:
         history = self.history
         message = stay.message
         crowd = self.crowds[queue.name]
+        passage = self.passages[queue.name]
         for rules in history.rules(queue.name, message.sent):
             targets = history.dead_letter_targets(rules)
-            if self.may_expire(stay, rules, targets):
+            if self.may_expire(stay, rules, targets, passage.overtaken_at(message)):
                 yield Exit("expired", targets)
-            if rules.drops_head and crowd.pushes and crowd.may_exceed(rules, message.sent):
+            if rules.drops_head and crowd.pushes and crowd.may_exceed(rules, message.sent) and not passage.had_room_for(message):
                 yield Exit("maxlen", targets)
             if rules.delivery_limit is not None and self.max_returns(queue, message) > rules.delivery_limit:
                 yield Exit("delivery_limit", targets)
@@ -201,43 +181,52 @@ class Journeys:
         if self.may_miss_no_ack_consumer(queue, stay):
             yield Exit("acknowledged")
 
-    def may_expire(self, stay: Stay, rules: Rules, targets: Sequence[str]) -> bool:
-        """Whether a TTL ended before the message was seen as a dead letter, or else before the end of the run."""
+    def may_expire(self, stay: Stay, rules: Rules, targets: Sequence[str], overtaken_at: float) -> bool:
+        """Whether a TTL ended before the message was overtaken, was seen as a dead letter, or else before the end of the run."""
         message = stay.message
         lifetimes = [] if rules.max_age is None else [rules.max_age]
         # A dead letter loses its own TTL.
         if message.ttl_ms is not None and stay.ways != {"dead-letter"}:
             lifetimes.append(message.ttl_ms / 1000)
         seen = [it.time for target in targets for it in self.history.by_queue[target].get(message.id, [])]
-        return message.sent + min(lifetimes, default=NEVER) - CLOCK_SLACK <= max(seen, default=self.history.ledger.end)
+        left_by = min(overtaken_at, max(seen, default=self.history.ledger.end))
+        return message.sent + min(lifetimes, default=NEVER) - CLOCK_SLACK - self.history.clock_gain(message.sent, left_by) <= left_by
 
     def max_returns(self, queue: Queue, message: Message) -> float:
-        """An upper bound. Messages on their way to a failed node or a cancelled consumer count as delivered."""
+        """An upper bound of the returns up to the last one that can exceed a delivery limit.
+
+        Messages on their way to a failed node or a cancelled consumer count as delivered, but the latter are requeued above the limit.
+        """
         history = self.history
         if queue.name in history.shovels and self.shovel_repeats(queue.name, message.sent):
             return NEVER
         deliveries = history.by_queue[queue.name].get(message.id, [])
         requeues = sum(it.verdict in ("fail", "nack") for it in deliveries)
-        endings = sum(it.ended >= message.sent for it in history.readers[queue.name] if it.ended < history.ledger.end)
-        return requeues + endings + sum(it.end >= message.sent for it in history.faults)
+        left_by = self.passages[queue.name].overtaken_at(message)
+        ended = [it for it in history.readers[queue.name]
+                 if it.opened <= left_by and history.horizon(it.ended) >= message.sent and it.ended < history.ledger.end]
+        faults = sum(it.start <= left_by and it.end >= message.sent for it in history.faults)
+        if not requeues and not faults and all(it.is_drained for it in ended):
+            return 0
+        return requeues + len(ended) + faults
 
     def may_miss_no_ack_consumer(self, queue: Queue, stay: Stay) -> bool:
         """Without acknowledgements, a message is removed when it is sent, and lost if the consumer leaves before it arrives."""
         history = self.history
         for session in history.readers[queue.name]:
             if history.consumer(session.id).style == "no-ack" and history.horizon(session.ended) >= stay.message.sent:
-                has_waited = session.ending == "closed" and session.ended >= history.ledger.calm_from and stay.is_direct
+                has_waited = history.has_stayed(session) and stay.is_direct
                 if not has_waited or history.has_fault(stay.message.sent, node=session.node):
                     return True
         return False
 
     def may_be_deleted(self, queue: Queue, stay: Stay) -> bool:
-        """A temporary queue keeps a message only if one consumer stays from before its publish until the queue is empty."""
+        """A temporary queue keeps a message only if one consumer stays from before its publish until the queue is empty.
+
+        A fault is no excuse, because a node closes its connections if it has lost their queues.
+        """
         history = self.history
         # The deletion does not wait for deferred dead letters.
         if not stay.is_direct or any(map(history.dead_letter_targets, history.rules(queue.name))):
             return True
-        return not any(
-            it.attached < stay.message.sent and it.ending == "closed" and it.ended >= history.ledger.calm_from
-            and not history.has_fault(it.opened, node=it.node)
-            for it in history.readers[queue.name])
+        return not any(it.attached < stay.message.sent and history.has_stayed(it) for it in history.readers[queue.name])

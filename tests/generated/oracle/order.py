@@ -7,19 +7,10 @@ from collections.abc import Hashable, Iterator
 from tests.generated.ledger import Delivery, Message, Session
 from tests.generated.oracle.deliveries import is_held
 from tests.generated.oracle.history import History, Violation
-from tests.generated.oracle.journeys import Journeys, Stay
+from tests.generated.oracle.journeys import Journeys
+from tests.generated.oracle.passage import lane_in
+from tests.generated.oracle.stays import Stay
 from tests.generated.plan import Queue, final_reader
-
-
-def lane_in(history: History, queue: Queue, message: Message) -> Hashable | None:
-    """Messages with the same lane leave the queue in the order of their arrival. None means that no order is promised."""
-    versions = history.rules(queue.name)
-    if message.is_resent or history.may_lose(queue.name, message.sent):
-        return None
-    if any(it.is_partitioned for it in versions) and not (message.group and all(it.has_groups for it in versions)):
-        return None
-    is_ranked = queue.type == "quorum" or "x-max-priority" in queue.arguments
-    return (message.session, message.priority if is_ranked else None, message.group if any(it.has_groups for it in versions) else None)
 
 
 def death_lane(journeys: Journeys, message: Message, target: str) -> Hashable | None:

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 from tests.generated.ledger import NEVER, Delivery, Session
 from tests.generated.oracle.history import History, Violation
-from tests.generated.oracle.journeys import Journeys, Stay
+from tests.generated.oracle.journeys import Journeys
+from tests.generated.oracle.stays import Stay
 from tests.generated.plan import Queue
 
 # The longest wait that a busy machine, a retry delay or the backoff of a dead letter explains.
@@ -29,11 +30,13 @@ def idle_times(history: History, queue: Queue, session: Session) -> Iterator[Int
     """The long intervals in which the consumer held nothing, and nothing entitled the queue to pass it over."""
     rivals = [session]
     if queue.arguments.get("x-single-active-consumer") or any(it.has_groups for it in history.rules(queue.name)):
-        # Another consumer, or a message that no selector accepts, can block this one.
+        # Another consumer, or a message that no consumer accepts, can block this one.
         rivals = history.readers[queue.name]
-        if any(history.consumer(it.id).colour for it in rivals):
+        if any(history.consumer(it.id).is_selective for it in rivals):
             return
     excluded = [(it.start, it.end) for it in history.faults + history.operations(queue.name, "queues pause")]
+    # A retry delay ends late if the clocks were ahead at its start.
+    excluded += [(it.start, it.end + it.clock_error) for it in history.ledger.operations if it.clock_error]
     for rival in rivals:
         excluded += holding(history, history.by_session.get(rival.id, []))
     if session.attached < session.ended:
@@ -63,9 +66,11 @@ def waits(journeys: Journeys) -> Iterator[Violation]:
         can_block = any(it.has_groups for it in versions) and any(it.rejects for target in targets for it in history.rules(target))
         for session in history.readers[queue.name]:
             colour = history.consumer(session.id).colour
+            declined = {it.message for it in history.by_session.get(session.id, []) if it.verdict == "decline"}
             for idle_from, idle_until in idle_times(history, queue, session):
                 for name, stay in journeys.stays[queue.name].items():
-                    if colour not in (None, stay.message.colour) or stay.repeats or (can_block and stay.message.group):
+                    is_wanted = colour in (None, stay.message.colour) and name not in declined
+                    if not is_wanted or stay.repeats or (can_block and stay.message.group):
                         continue
                     intervals = ready_times(history, queue, stay, session, sightings.get((queue.name, name), NEVER))
                     seconds = max((min(end, idle_until) - max(start, idle_from) for start, end in intervals), default=0)
