@@ -21,8 +21,9 @@ DISK_ALARM = {"WARREN_ALARMS__DISK_FREE_LIMIT": "1000000GB"}
 # The number of messages that a command names.
 CHOSEN_MESSAGES = 20
 CLOSED_CONNECTIONS = 3
+DECLARATIONS = 10
 # Enough changes of the catalog that a node which misses them needs a snapshot, if those are frequent.
-DECLARATIONS = 40
+DECLARATIONS_DURING_FAULT = 40
 STORED_OFFSETS = 20
 
 
@@ -63,8 +64,9 @@ class Operator:
                     self.perform(step.during)
                 time.sleep(step.duration)
         elif self.inspector.live_nodes():
-            with self.recorded(step) as operation:
-                self.commands[step.action](step, operation)
+            for each in (step, *step.more):
+                with self.recorded(each) as operation:
+                    self.commands[step.action](each, operation)
             if not self.truth.down:
                 self.await_truth(f"after {step.action} {step.queue}")
 
@@ -149,7 +151,7 @@ class Operator:
 
     @contextlib.contextmanager
     def wrong_clock(self, step: Step) -> Iterator[None]:
-        """The node uses the majority's time, so this excuses nothing."""
+        """The node uses the majority's time, so this excuses nothing. Its alarm proves the fault."""
         with self.clock_error(step):
             self.truth.wrong_clocks = set(step.nodes)
             self.await_truth(f"during the wrong clock of {step.nodes}")
@@ -162,6 +164,7 @@ class Operator:
         """The cluster's time follows the clocks ahead, and back again."""
         with self.clock_error(step) as operation:
             operation.clock_error = step.millis / 1000
+            clocks.await_advance(self.cluster.nodes, step.millis)
             yield
         self.await_truth("after the error of all clocks")
 
@@ -250,7 +253,7 @@ class Operator:
 
     def declare(self, _step: Step, operation: Operation) -> None:
         """Declares exchanges, each of which the next node must find immediately. During a fault, a request may fail."""
-        for number in range(DECLARATIONS):
+        for number in range(DECLARATIONS_DURING_FAULT if self.truth.down else DECLARATIONS):
             path = f"/api/exchanges/%2F/extra-{operation.start}-{number}"
             statuses = (self.inspector.any_node().status("PUT", path, {"type": "fanout"}), self.inspector.any_node().status("GET", path))
             if statuses != (201, 200):

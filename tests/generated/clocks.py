@@ -10,6 +10,8 @@ from tests.support.cluster import Node, eventually, request
 
 # The file in a node's directory with the error of its clock.
 FILE = "clock"
+# libfaketime reads the file again after this time.
+CACHE_SECONDS = 1
 # An HTTP date has whole seconds, and a busy node responds late.
 TOLERANCE_SECONDS = 3
 
@@ -21,7 +23,7 @@ def environment(node: Node, machines: Machines) -> dict[str, str]:
     if not (node.directory / FILE).exists():
         write(node, 0)
     (library,) = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-    return {"LD_PRELOAD": library, "FAKETIME_TIMESTAMP_FILE": str(node.directory / FILE), "FAKETIME_CACHE_DURATION": "1",
+    return {"LD_PRELOAD": library, "FAKETIME_TIMESTAMP_FILE": str(node.directory / FILE), "FAKETIME_CACHE_DURATION": str(CACHE_SECONDS),
             "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
@@ -32,17 +34,21 @@ def write(node: Node, error_ms: int) -> None:
     new.rename(node.directory / FILE)
 
 
-def has_error(node: Node, error_ms: int) -> bool:
-    with request(node.http + "/health/live") as response:
-        date = email.utils.parsedate_to_datetime(response.headers["Date"])
-    return abs(date.timestamp() - time.time() - error_ms / 1000) < TOLERANCE_SECONDS
-
-
 def set_error(nodes: list[Node], machines: Machines, error_ms: int) -> None:
-    """Returns when the responses of these nodes show the error."""
     for node in nodes:
         if machines.is_simulated:
             simulation.set_machine(node.name, clock_error_ms=error_ms)
         else:
             write(node, error_ms)
-    eventually(f"wrong by {error_ms} ms: the clocks", lambda: all(has_error(node, error_ms) for node in nodes), interval=0.2)
+    time.sleep(CACHE_SECONDS)
+
+
+def await_advance(nodes: list[Node], error_ms: int) -> None:
+    """Proves that the clocks are ahead. The header `Date` cannot prove their return, because it never goes back."""
+
+    def is_ahead(node: Node) -> bool:
+        with request(node.http + "/health/live") as response:
+            date = email.utils.parsedate_to_datetime(response.headers["Date"])
+        return date.timestamp() > time.time() + error_ms / 1000 - TOLERANCE_SECONDS
+
+    eventually(f"ahead by {error_ms} ms: the clocks", lambda: all(map(is_ahead, nodes)), interval=0.2)

@@ -1,5 +1,6 @@
 """Draws a plan from a seed."""
 
+import dataclasses
 import math
 from random import Random
 
@@ -12,6 +13,7 @@ FAN_OUTS = ("direct", "fanout", "topic", "headers", "x-recent-history", "x-delay
             "alternate-policy", "alternate-definition", "chain")
 # These choose one queue, so they get only one.
 SINGLE_ROUTES = ("default", "x-consistent-hash", "x-modulus-hash", "x-random")
+LIFETIMES = ["durable"] * 7 + ["transient", "exclusive", "exclusive", "auto-delete", "auto-delete", "mqtt-session", "mqtt-shared"]
 PUBLISHER_STYLES = {
     "amqp091": ["confirm", "confirm", "transaction", "resend"],
     "amqp10": ["confirm"],
@@ -31,12 +33,14 @@ FAULTS = ("kill", "kill", "stop", "freeze", "freeze", "kill majority", "kill all
 IMPAIRMENTS = {"isolate": [0], "cut link": [0], "drop sent": [0], "drop received": [0], "slow network": [20, 200, 1500],
                "slow disk": [50, 600, 5000], "starve": [100, 500, 1600]}
 # The errors of one node's clock and of all clocks, in milliseconds. Deadlines can be late by the latter, so it is small.
-CLOCK_FAULTS = {"wrong clock": [-86_400_000, -20_000, 20_000, 86_400_000, 86_400_000], "wrong clocks": [8000, 20_000]}
+CLOCK_FAULTS = {"wrong clock": [-86_400_000, -20_000, 20_000, 86_400_000, 86_400_000], "wrong clocks": [15_000, 25_000]}
 # These actions are undone afterwards.
 ENCLOSING = (*FAULTS, "queues pause", "node drain")
 COMMANDS = ("queues purge", "queues move", "queues redrive", "queues delete-messages", "queues rebalance", "queues verify",
             "policy apply", "policy apply", "policy delete", "policy primary", "disconnect", "shovel delete", "declare", "declare",
             "invalid policies", "store offsets")
+# The check of the reports after a step costs more than a command.
+QUEUES_PER_COMMAND = {"queues move": 5, "queues redrive": 5, "policy apply": 3, "policy delete": 2, "shovel delete": 2}
 IDLE_FAULTS = ("kill", "stop", "kill all", "node drain")
 # The load of all publishers, counting each copy of a fan-out. Most faults need a combination of features, and few messages.
 MESSAGES_PER_SECOND = [40, 40, 40, 100, 300]
@@ -70,6 +74,7 @@ class Generator:
         # These queues get only direct publishes and moves; see `can_block_forever`.
         self.blocking: set[str] = set()
         self.dead_lettering: set[str] = set()
+        self.limited: set[str] = set()
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
@@ -80,10 +85,10 @@ class Generator:
             nodes=choice([1, 3, 3, 3, 3, 3, 3, 5]), threads=choice([1, 2, 4]), memory_mib=choice([384, 512, 2048]),
             is_pinned=self.chance(0.25), lease=choice(["600ms", "2s"]), semantics=choice(["rabbitmq-4.2"] * 3 + ["rabbitmq-4.3"]),
             snapshot_interval=choice([10, 10, 5000]), delays=choice([None, self.plan.seed]), is_simulated=self.is_simulated,
-            has_own_clocks=self.is_simulated or self.chance(0.5))
+            has_own_clocks=self.is_simulated or self.chance(0.7))
         self.plan.idle_queues = choice([0] * 6 + [20, 200])
         self.plan.imports_queues = self.chance(0.15)
-        for number in reversed(range(choice([3, 12, 16, 24, 24, 32]))):
+        for number in reversed(range(choice([3, 12, 16, 16, 20, 20, 24, 24]))):
             self.add_queue(f"q{number}")
         for queue in self.plan.queues:
             self.add_consumers(queue)
@@ -105,9 +110,9 @@ class Generator:
         return actions
 
     def add_idle_steps(self) -> None:
-        for queue in self.queues_for("store offsets"):
-            if self.chance(0.6):
-                self.plan.idle_steps.append(Step("store offsets", queue=queue.name))
+        steps = [Step("store offsets", queue=it.name) for it in self.plan.queues if it.type == "stream"]
+        if steps and self.chance(0.7):
+            self.plan.idle_steps.append(dataclasses.replace(steps[0], more=steps[1:]))
         if self.chance(0.25):
             action = self.random.choice(IDLE_FAULTS)
             self.plan.idle_steps.append(Step(action, nodes=self.draw_nodes(action)))
@@ -120,7 +125,7 @@ class Generator:
     def add_queue(self, label: str) -> None:
         queue = Queue(label, self.random.choice(["classic"] * 4 + ["quorum"] * 3 + ["stream"] * 2))
         if queue.type == "classic":
-            queue.lifetime = self.random.choice(["durable"] * 6 + ["transient", "exclusive", "auto-delete", "mqtt-session", "mqtt-shared"])
+            queue.lifetime = self.random.choice(LIFETIMES)
         if queue.lifetime.startswith("mqtt"):
             queue.topic = label
             queue.name = f"mqtt-shared-g/{label}/#" if queue.lifetime == "mqtt-shared" else f"mqtt-subscription-{label}qos1"
@@ -131,17 +136,21 @@ class Generator:
             dead_letters = self.add_route(self.random.choice(admitting), self.random.choice([1, 1, 2]), for_dead_letters=True)
             self.dead_lettering.add(queue.name)
         settings.configure(self.random, self.plan.machines, queue, dead_letters)
+        if Rules.of(queue, queue.policy).has_length_limit:
+            self.limited.add(queue.name)
         if can_block_forever(queue, queue.policy):
             self.blocking.add(queue.name)
         targets = list(dead_letters.queues) if dead_letters else []
-        durable = [it.name for it in later if it.lifetime == "durable"]
+        durable = [it for it in later if it.lifetime == "durable"]
         if durable and queue.lifetime == "durable":
-            target = self.random.choice(durable)
+            target = self.random.choice(durable).name
             # A stream has no other route to a queue.
             if target not in self.blocking and self.chance(0.45 if queue.type == "stream" else 0.15):
                 targets.append(self.add_shovel(queue, target))
-            if queue.type != "stream" and self.chance(0.5):
-                self.parking[queue.name] = self.random.choice(durable)
+            if queue.type != "stream" and self.chance(0.6):
+                # A full target is where moves and transactions fail.
+                weights = [3 if it.name in self.limited else 1 for it in durable]
+                self.parking[queue.name] = self.random.choices(durable, weights)[0].name
                 targets.append(self.parking[queue.name])
         self.reach[queue.name] = {queue.name}.union(*(self.reach[it] for it in targets))
         later.insert(0, queue)
@@ -265,25 +274,19 @@ class Generator:
         """A step, or None if the plan has no object for the action that was drawn."""
         action = self.random.choice(actions)
         step = Step(action, delay=round(self.random.uniform(0.2, 1.5), 2))
-        machines = self.plan.machines
         if action in (*FAULTS, *IMPAIRMENTS, *CLOCK_FAULTS, "node drain", "disconnect"):
             step.nodes = self.draw_nodes(action)
         elif action == "invalid policies":
             step.policy = settings.draw_invalid_definitions(self.random)
         elif action not in ("queues rebalance", "queues verify", "declare"):
             candidates = self.queues_for(action)
-            if not candidates:
+            chosen = self.random.sample(candidates, min(len(candidates), QUEUES_PER_COMMAND.get(action, 1)))
+            steps = [it for queue in chosen if (it := self.draw_command(action, queue))]
+            if not steps:
                 return None
-            queue = self.random.choice(candidates)
-            step.queue = queue.name
-            if action in ("queues move", "queues redrive"):
-                step.target = self.parking[queue.name]
-            if action == "policy apply":
-                step.policy = settings.draw_change(self.random, machines, queue)
-            if action.startswith("policy") and queue.name not in self.blocking and can_block_forever(queue, step.policy):
-                return None
+            step = dataclasses.replace(steps[0], delay=step.delay, more=steps[1:])
         if action in ENCLOSING:
-            step.duration = self.random.choice([0, 0.5, 2.5])
+            step.duration = self.random.choice([0, 0.5, 2.5, 2.5])
             if self.chance(0.6):
                 step.during = self.draw_step(COMMANDS if action in FAULTS else FAULTS + COMMANDS)
         if sizes := (IMPAIRMENTS | CLOCK_FAULTS).get(action):
@@ -291,6 +294,16 @@ class Generator:
             step.millis = self.random.choice(sizes)
             if self.chance(0.4):
                 step.during = self.draw_step(COMMANDS)
+        return step
+
+    def draw_command(self, action: str, queue: Queue) -> Step | None:
+        step = Step(action, queue=queue.name)
+        if action in ("queues move", "queues redrive"):
+            step.target = self.parking[queue.name]
+        if action == "policy apply":
+            step.policy = settings.draw_change(self.random, self.plan.machines, queue)
+        if action.startswith("policy") and queue.name not in self.blocking and can_block_forever(queue, step.policy):
+            return None
         return step
 
     def queues_for(self, action: str) -> list[Queue]:

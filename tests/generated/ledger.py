@@ -1,6 +1,5 @@
 """The record of a run, as its clients and its operator saw it. Times are seconds of the monotonic clock."""
 
-import dataclasses
 import json
 import math
 from dataclasses import dataclass, field
@@ -67,8 +66,8 @@ class Delivery:
     verdict: str = ""
     # Taken before the verdict is sent.
     settled: float = NEVER
-    # The verdict is part of a transaction whose commit has not succeeded.
-    is_uncommitted: bool = False
+    # The outcome of the verdict's transaction: unknown, committed or refused. It is empty without one.
+    commit: str = ""
 
 
 @dataclass
@@ -112,6 +111,15 @@ class Census:
 
 
 @dataclass
+class Tally:
+    """The counts that a stream has reported at some time after the last publish."""
+
+    queue: str
+    messages: int
+    removed: dict[str, int]
+
+
+@dataclass
 class Ledger:
     """Threads only append to the lists, and change the records that they have added."""
 
@@ -121,6 +129,7 @@ class Ledger:
     operations: list[Operation] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
     censuses: list[Census] = field(default_factory=list)
+    tallies: list[Tally] = field(default_factory=list)
     # From then on there are no publishes, and consumers stay and acknowledge everything.
     calm_from: float = NEVER
     # They have caught up, and leave.
@@ -130,8 +139,8 @@ class Ledger:
     def to_json_lines(self) -> str:
         """One line for each record, so that a search for a message's ID shows its history."""
         lines = [json.dumps({"calm_from": self.calm_from, "calm_until": self.calm_until, "end": self.end})]
-        for records in (self.operations, self.sessions, self.messages, self.deliveries, self.sightings, self.censuses):
-            lines += [json.dumps({"record": type(it).__name__} | dataclasses.asdict(it)) for it in records]
+        for records in (self.operations, self.sessions, self.messages, self.deliveries, self.sightings, self.censuses, self.tallies):
+            lines += [json.dumps({"record": type(it).__name__} | vars(it)) for it in records]
         return "\n".join(lines) + "\n"
 
     @classmethod
@@ -139,7 +148,7 @@ class Ledger:
         first, *rows = map(json.loads, text.splitlines())
         ledger = cls(**first)
         lists = {Operation: ledger.operations, Session: ledger.sessions, Message: ledger.messages,
-                 Delivery: ledger.deliveries, Sighting: ledger.sightings, Census: ledger.censuses}
+                 Delivery: ledger.deliveries, Sighting: ledger.sightings, Census: ledger.censuses, Tally: ledger.tallies}
         kinds = {kind.__name__: kind for kind in lists}
         for row in rows:
             kind = kinds[row.pop("record")]

@@ -89,7 +89,7 @@ class Publisher:
     sizes: list[int] = field(default_factory=lambda: [20])
     # The optional attributes that its messages may have; see `ledger.Message`.
     attributes: list[str] = field(default_factory=list)
-    # The number of seconds after which it connects to the next node.
+    # The number of seconds after which it first connects to the next node.
     reconnect_after: float | None = None
 
 
@@ -139,6 +139,8 @@ class Step:
     # The size of a delay, a pause or a clock's error.
     millis: int = 0
     during: "Step | None" = None
+    # The same command for further queues. The reports are checked after the last one.
+    more: "list[Step]" = field(default_factory=list)
 
 
 @dataclass

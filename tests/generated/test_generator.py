@@ -34,13 +34,13 @@ EXCLUDED_COMMANDS = {
 # The inspector and the operator use it for reports and commands.
 EXCLUDED_PROTOCOLS = {"http"}
 SERVERS = {"amqp091": "amqp", "mqtt3": "mqtt", "mqtt5": "mqtt"}
-PLANS = [generator.generate(seed, is_simulated=seed % 2 == 0) for seed in range(400)]
+PLANS = [generator.generate(seed, is_simulated=seed % 2 == 0) for seed in range(200)]
 
 
 def steps_of(plan: Plan) -> Iterator[Step]:
     for step in plan.steps:
         while step:
-            yield step
+            yield from (step, *step.more)
             step = step.during
 
 

@@ -3,7 +3,7 @@
 import unittest
 from typing import Any
 
-from tests.generated.ledger import Census, Delivery, Ledger, Message, Operation, Session, Sighting
+from tests.generated.ledger import Census, Delivery, Ledger, Message, Operation, Session, Sighting, Tally
 from tests.generated.oracle import judge
 from tests.generated.oracle.rules import Rules
 from tests.generated.plan import Consumer, Plan, Publisher, Queue, Route, Shovel, Table
@@ -119,15 +119,16 @@ class Losses(OracleTest):
             self.expect(story, *rules)
 
     def test_a_failed_transaction_keeps_the_message_that_it_has_acknowledged(self) -> None:
-        def story(is_uncommitted: bool) -> Story:
-            result = Story().publish(1).deliver(1, "a", 2, "forward", is_uncommitted=is_uncommitted)
+        def story(commit: str) -> Story:
+            result = Story().publish(1).deliver(1, "a", 2, "forward", commit=commit)
             result.plan.consumers[0].forwards_to = "dead"
             return result
 
-        self.expect(story(True), "lost")
-        self.expect(story(True).deliver(1, "b", 3, redelivered=True))
-        self.expect(story(False).deliver(1, "d", 3))
-        self.expect(story(False).deliver(1, "d", 3).deliver(1, "b", 4, redelivered=True), "duplicate")
+        self.expect(story("unknown"), "lost")
+        self.expect(story("unknown").deliver(1, "d", 3))
+        self.expect(story("refused").deliver(1, "d", 3), "lost")
+        self.expect(story("refused").deliver(1, "d", 3).deliver(1, "b", 4, redelivered=True))
+        self.expect(story("committed").deliver(1, "d", 3).deliver(1, "b", 4, redelivered=True), "duplicate")
 
     def test_reject_publish_never_removes_a_queued_message(self) -> None:
         self.expect(Story({"x-max-length": 1, "x-overflow": "reject-publish"}).publish(1, 2).deliver(2, "a", 3), "lost")
@@ -353,6 +354,15 @@ class Waiting(OracleTest):
         self.expect(self.late().operate("queues pause", 5, 55, queue="q"))
         self.expect(self.late().operate("kill", 5, 55, nodes=["node-2"]))
 
+    def test_a_message_can_wait_in_the_socket_of_a_busy_consumer(self) -> None:
+        story = Story().publish(*[1] * 10)
+        story.session("a")
+        for number in range(1, 11):
+            story.deliver(number, "b", 4 * number)
+        for prefetch, rules in ((10, []), (1, ["waiting"])):
+            story.plan.consumers[1].prefetch = prefetch
+            self.expect(story, *rules)
+
     def test_a_selector_explains_a_wait(self) -> None:
         story = self.late()
         story.plan.consumers[0].colour = "red"
@@ -375,7 +385,13 @@ class Counts(OracleTest):
         for ready, rules in ((0, ["count"]), (1, []), (2, ["count"])):
             self.expect(Story().publish(1).deliver(1, "final-q", 2).count(ready, acknowledged=1), *rules)
 
-    def test_an_idle_stream_keeps_its_messages(self) -> None:
+    def test_only_a_new_message_displaces_one_from_a_stream(self) -> None:
+        for messages, rules in ((4, ["retention"]), (5, [])):
+            story = Story(type="stream")
+            story.ledger.tallies += [Tally("q", 5, {}), Tally("q", messages, {"maxlen": 1})]
+            self.expect(story, *rules)
+
+    def test_a_stream_has_the_messages_that_it_reports(self) -> None:
         for ready, rules in ((1, []), (2, ["count"])):
             self.expect(Story({"x-max-length-bytes": 500}, type="stream").publish(1, 2).read_late(2).count(ready), *rules)
 

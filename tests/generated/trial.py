@@ -4,13 +4,14 @@ import dataclasses
 import time
 import urllib.parse
 from collections.abc import Callable, Sequence
+from random import Random
 
 from tests.generated import settings, topology
 from tests.generated.actions import Operator
 from tests.generated.clients import PROTOCOLS, base
 from tests.generated.cluster import PlannedCluster
 from tests.generated.inspector import Failed, Inspector
-from tests.generated.ledger import Census, Ledger, Sighting
+from tests.generated.ledger import Census, Ledger, Sighting, Tally
 from tests.generated.oracle import accounting, judge
 from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import Journeys
@@ -25,6 +26,8 @@ STANDSTILL_SECONDS = MAX_WAIT_SECONDS + 10
 TAIL_SECONDS = 1.5
 # A stream's size limit "is checked every second", and the removal has to be committed.
 RETENTION_SECONDS = 2
+# Each explanation starts a process.
+EXPLAINED_QUEUES = 6
 
 
 class Trial:
@@ -32,6 +35,7 @@ class Trial:
         self.plan = plan
         self.ledger = ledger
         self.cluster = cluster
+        self.random = Random(plan.seed)
         self.inspector = Inspector(plan, ledger, cluster)
         self.operator = Operator(self.inspector)
         self.lasting = [queue for queue in plan.queues if not queue.is_temporary]
@@ -92,7 +96,7 @@ class Trial:
             raise Failed(f"these publishers could never connect: {errors}")
 
     def explain_queues(self) -> None:
-        for queue in self.lasting:
+        for queue in self.random.sample(self.lasting, min(EXPLAINED_QUEUES, len(self.lasting))):
             self.inspector.explain(queue)
 
     def stop(self, workers: Sequence[Worker]) -> None:
@@ -181,6 +185,19 @@ class Trial:
         if any(it.type == "stream" for it in self.lasting):
             time.sleep(max(0, since + RETENTION_SECONDS - time.monotonic()))
 
+    def tally_streams(self) -> None:
+        for queue in self.lasting:
+            if queue.type == "stream":
+                row = self.row(queue)
+                self.ledger.tallies.append(Tally(queue.name, row["messages"], row.get("messages_removed", {})))
+
+    def perform_idle_steps(self) -> None:
+        self.tally_streams()
+        for step in self.plan.idle_steps:
+            self.operator.perform(step)
+        self.await_retention(self.ledger.operations[-1].end)
+        self.tally_streams()
+
     def take_census(self) -> None:
         """Records the counts, empties the queues, and records their exits."""
         shovelled = {it.source for it in self.plan.shovels}
@@ -190,10 +207,8 @@ class Trial:
         self.await_retention(self.ledger.calm_from)
         censuses = [Census(queue.name, self.row(queue)["messages_ready"]) for queue in self.lasting]
         self.explain_queues()
-        for step in self.plan.idle_steps:
-            self.operator.perform(step)
         if self.plan.idle_steps:
-            self.await_retention(self.ledger.operations[-1].end)
+            self.perform_idle_steps()
         for worker in self.final_readers:
             worker.start()
         self.await_attached(self.final_readers)

@@ -17,7 +17,13 @@ Ports = dict[str, dict[str, int]]
 Held = list[tuple[base.Incoming, Delivery]]
 # How long a consumer waits for a delivery before it settles an incomplete batch.
 IDLE_SECONDS = 0.1
+# How long it waits if it has nothing to settle.
+POLL_SECONDS = 0.5
 RETRY_SECONDS = 0.3
+MAX_RETRY_SECONDS = 2.0
+# Each session lasts longer than the previous one by this factor. A constant rate of connections would prolong a run on a
+# slow machine, and thereby add further connections.
+SESSION_GROWTH = 1.3
 # The values of each optional attribute of a message.
 ATTRIBUTE_VALUES = {
     "colour": [None, *settings.COLOURS],
@@ -44,14 +50,18 @@ class Worker(threading.Thread, abc.ABC):
         self.session: Session | None = None
         # Why the last attempt to connect has failed.
         self.error = ""
+        self.session_seconds = client.reconnect_after or NEVER
 
     def run(self) -> None:
+        pause = RETRY_SECONDS
         while not self.stopping.is_set():
             try:
                 self.connect(next(self.nodes))
+                self.session_seconds *= SESSION_GROWTH
             except Exception as error:
                 self.error = repr(error)
-                self.stopping.wait(RETRY_SECONDS)
+                self.stopping.wait(pause)
+                pause = min(pause * SESSION_GROWTH, MAX_RETRY_SECONDS)
 
     @contextlib.contextmanager
     def recorded(self, node: str, connection: base.Sender | base.Receiver) -> Iterator[Session]:
@@ -102,11 +112,11 @@ class PublishingWorker(Worker):
         sender = PROTOCOLS[publisher.protocol].Sender(self.ports[node], publisher)
         with self.recorded(node, sender) as session:
             session.attached = time.monotonic()
-            while not self.stopping.is_set() and time.monotonic() < session.attached + (publisher.reconnect_after or NEVER):
+            while not self.stopping.is_set() and time.monotonic() < session.attached + self.session_seconds:
                 self.batch = self.next_batch(session)
-                sender.send(self.batch, commits=self.random.random() < 0.8)
                 if self.count >= publisher.max_messages:
                     self.stopping.set()
+                sender.send(self.batch, commits=self.random.random() < 0.8)
                 self.stopping.wait(publisher.pause)
             session.ending = "dropped"
 
@@ -157,7 +167,7 @@ class ConsumingWorker(Worker):
         if not self.is_calm:
             time.sleep(self.consumer.work_time)
         for incoming, delivery in held:
-            delivery.is_uncommitted = is_transaction
+            delivery.commit = "unknown" if is_transaction else ""
             delivery.settled = time.monotonic()
             delivery.verdict = self.random.choices(list(weights), list(weights.values()))[0]
             self.has_declined |= delivery.verdict == "decline"
@@ -165,10 +175,15 @@ class ConsumingWorker(Worker):
                 receiver.forward(self.messages[delivery.message])
             receiver.settle(incoming, delivery.verdict)
         if is_transaction:
-            receiver.commit()
-            for _, delivery in held:
-                delivery.is_uncommitted = False
+            self.commit(receiver, [delivery for _, delivery in held])
         held.clear()
+
+    def commit(self, receiver: base.Receiver, deliveries: list[Delivery]) -> None:
+        is_committed = receiver.commit()
+        for delivery in deliveries:
+            delivery.commit = "committed" if is_committed else "refused"
+        if not is_committed:
+            raise base.Broken("the commit was refused")
 
     def stays(self, session: Session) -> bool:
         if self.stopping.is_set():
@@ -176,7 +191,7 @@ class ConsumingWorker(Worker):
         if self.is_calm:
             # Only a new link gets the declined messages again.
             return not self.has_declined
-        return time.monotonic() < session.attached + (self.consumer.reconnect_after or NEVER)
+        return time.monotonic() < session.attached + self.session_seconds
 
     def consume(self, receiver: base.Receiver, session: Session) -> Held:
         """Returns the unsettled messages when it is time to leave."""
@@ -184,7 +199,7 @@ class ConsumingWorker(Worker):
         hoard: Held = []
         self.has_declined = False
         while self.stays(session):
-            incoming = receiver.receive(IDLE_SECONDS)
+            incoming = receiver.receive(IDLE_SECONDS if held else min(POLL_SECONDS, self.session_seconds))
             if incoming:
                 delivery = self.record(session, incoming)
                 if not delivery.verdict:

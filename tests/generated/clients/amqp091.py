@@ -183,8 +183,14 @@ class Receiver(base.Receiver):
         target = self.consumer.forwards_to
         self.channel.basic_publish("", target, base.body_of(message.id, message.size), properties_of(message, target))
 
-    def commit(self) -> None:
-        self.connection.call(self.channel.tx_commit)
+    def commit(self) -> bool:
+        try:
+            self.connection.call(self.channel.tx_commit)
+        except base.Broken:
+            if "partial tx completion" in str(self.connection.error):
+                return False
+            raise
+        return True
 
     def cancel(self) -> None:
         # pika's own method would reject the deliveries that precede the reply.

@@ -1,6 +1,7 @@
 """AMQP 1.0 with the client of tests/amqp10."""
 
 import select
+import time
 import urllib.parse
 
 from tests.amqp10 import wire
@@ -9,6 +10,8 @@ from tests.generated.clients import base
 from tests.generated.ledger import Message
 from tests.generated.plan import Publisher
 
+HEARTBEAT_SECONDS = 20
+EMPTY_FRAME = bytes([0, 0, 0, 8, 2, 0, 0, 0])
 # The outcome of each verdict, and its fields.
 OUTCOMES = {"ack": ("accepted", {}), "reject": ("rejected", {}), "release": ("released", {}), "fail": ("modified", {"failed": True}),
             "decline": ("modified", {"undeliverable": True})}
@@ -58,6 +61,7 @@ class Receiver(base.Receiver):
     def connect(self, ports: dict[str, int]) -> None:
         self.client = wire.Client(ports["amqp"], container=self.consumer.name)
         self.held = 0
+        self.heartbeat_due = time.monotonic() + HEARTBEAT_SECONDS
 
     def attach(self) -> None:
         filters = {}
@@ -70,7 +74,13 @@ class Receiver(base.Receiver):
         self.link = self.client.receiver(f"/queues/{quoted(self.queue.name)}", self.consumer.prefetch, attach=attach,
                                          filter=wire.symbolic(filters) or None)
 
+    def keep_alive(self) -> None:
+        if time.monotonic() > self.heartbeat_due:
+            self.heartbeat_due = time.monotonic() + HEARTBEAT_SECONDS
+            self.client.socket.sendall(EMPTY_FRAME)
+
     def receive(self, timeout: float) -> base.Incoming | None:
+        self.keep_alive()
         while not any(it.kind in ("transfer", "detach", "end", "close") for it in self.client.frames):
             self.client.frames.clear()
             if not select.select([self.client.socket], [], [], timeout)[0]:

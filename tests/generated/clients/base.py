@@ -100,8 +100,8 @@ class Receiver(abc.ABC):
         """Publishes a copy of a message to the consumer's target, in its transaction."""
         raise NotImplementedError
 
-    def commit(self) -> None:
-        """Commits the transaction of the verdicts so far."""
+    def commit(self) -> bool:
+        """Commits the transaction of the verdicts so far. Returns false if the broker has refused that, which ends the session."""
         raise NotImplementedError
 
     def cancel(self) -> None:

@@ -79,6 +79,6 @@ def store_offsets(ports: dict[str, int], stream: str, names: list[str]) -> None:
     try:
         for name in names:
             client.send("store_offset", name, stream, wire.u64(0))
-            base.await_condition(lambda name=name: client.number("query_offset", name, stream) == [wire.OK, 0], lambda: time.sleep(0.01))
+        base.await_condition(lambda: client.number("query_offset", names[-1], stream) == [wire.OK, 0], lambda: time.sleep(0.05))
     finally:
         client.close()

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tests.generated.ledger import NEVER, Census
+from tests.generated.ledger import NEVER, Census, Tally
 from tests.generated.oracle.history import Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.stays import Exit, Stay
@@ -40,6 +40,19 @@ def ready_counts(journeys: Journeys) -> Iterator[Violation]:
             limit = max(it.keys.get("max-length", NEVER) for it in versions) + extra
             if census.ready > limit * max(it.keys.get("partitions", 1) for it in versions):
                 yield Violation("length limit", f"{queue.name} had {census.ready} ready messages")
+
+
+def idle_streams(journeys: Journeys) -> Iterator[Violation]:
+    """A stream at its size limit removes messages only for new ones."""
+    history = journeys.history
+    latest: dict[str, Tally] = {}
+    for tally in history.ledger.tallies:
+        before = latest.get(tally.queue, tally)
+        latest[tally.queue] = tally
+        has_grown = tally.messages + sum(tally.removed.values()) != before.messages + sum(before.removed.values())
+        removed = tally.removed.get("maxlen", 0) - before.removed.get("maxlen", 0)
+        if removed > 0 and not has_grown and not history.may_lose(tally.queue, history.ledger.calm_from):
+            yield Violation("retention", f"{tally.queue} removed {removed} messages for its size limit, although it had no new one")
 
 
 def is_certainly_stored(journeys: Journeys, queue: Queue, stay: Stay) -> bool:
@@ -80,4 +93,4 @@ def exit_counts(journeys: Journeys) -> Iterator[Violation]:
             yield from exit_counts_of(journeys, history.plan.queue(census.queue), census)
 
 
-CHECKS = (ready_counts, exit_counts)
+CHECKS = (ready_counts, idle_streams, exit_counts)

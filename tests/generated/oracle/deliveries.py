@@ -38,6 +38,10 @@ def duplicates(journeys: Journeys) -> Iterator[Violation]:
         name = deliveries[0].message
         for earlier, later in itertools.pairwise(deliveries):
             where = f"{name} from {queue.name} to {earlier.session}, and again to {later.session}"
+            session = history.sessions[later.session]
+            if earlier.redelivered and later.redelivered is False and history.is_disturbed(session, session.opened, later.time):
+                # The first delivery was read late, when its node had already given it back.
+                continue
             if earlier.verdict in REMOVING and history.is_certain(earlier):
                 yield Violation("duplicate", f"{where} after its {earlier.verdict}")
             elif is_held(history, earlier, later.time):

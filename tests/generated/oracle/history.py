@@ -10,8 +10,8 @@ from tests.generated.plan import Consumer, Plan, Queue, final_reader
 # A client gets no reply to an acknowledgement, and an old policy ends on each leader separately. Both count as done after this time.
 COMMIT_SECONDS = 3.0
 REMOVING = ("ack", "forward", "reject")
-# A node keeps its clients and their temporary queues for the ten seconds of `cluster.outage-grace`, including its recovery.
-BRIEF_FREEZE_SECONDS = 7.0
+# A silent node keeps the temporary queues of its clients for 15 seconds (REPLICATION.md §6.13), including its return.
+BRIEF_FREEZE_SECONDS = 11.0
 
 
 class Violation(NamedTuple):
@@ -110,7 +110,7 @@ class History:
 
     def is_certain(self, delivery: Delivery) -> bool:
         """Whether the delivery's verdict must have taken effect."""
-        if not delivery.verdict or delivery.is_uncommitted:
+        if not delivery.verdict or delivery.commit in ("unknown", "refused"):
             return False
         session = self.sessions[delivery.session]
         horizon = self.horizon(delivery.settled)

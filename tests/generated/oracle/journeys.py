@@ -130,7 +130,7 @@ class Journeys:
         history = self.history
         message = stay.message
         deliveries = history.by_queue[queue.name].get(message.id, [])
-        verdicts = {it.verdict for it in deliveries}
+        verdicts = {it.verdict for it in deliveries if it.commit != "refused"}
         versions = history.rules(queue.name, message.sent)
         for move in history.operations(queue.name, "queues move", "queues redrive"):
             if (move.end >= message.sent or not move.succeeded) and (move.messages is None or message.id in move.messages):
@@ -144,7 +144,8 @@ class Journeys:
         if forwards:
             # A commit that fails can have published the message.
             repeats = len(forwards) > 1 or not history.is_certain(forwards[0])
-            yield Exit("acknowledged", [history.consumer(forwards[0].session).forwards_to], "shovel", repeats)
+            target = history.consumer(forwards[0].session).forwards_to
+            yield Exit("acknowledged" if "forward" in verdicts else "copied", [target], "shovel", repeats, is_copy="forward" not in verdicts)
         if queue.is_temporary and self.may_be_deleted(queue, stay):
             yield Exit("deleted")
         for rules in versions:

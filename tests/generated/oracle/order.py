@@ -26,7 +26,9 @@ def death_lane(journeys: Journeys, message: Message, target: str) -> Hashable | 
         return None
     deliveries = history.by_queue[source].get(message.id, [])
     if len(deliveries) == 1 and deliveries[0].verdict == "reject" and deliveries[0].redelivered is False:
-        return (lane, deliveries[0].session) if history.is_certain(deliveries[0]) else None
+        # A consumer that hoards messages settles them after newer ones.
+        is_in_order = history.is_certain(deliveries[0]) and not history.consumer(deliveries[0].session).hoards
+        return (lane, deliveries[0].session) if is_in_order else None
     is_untouched = all(it.queue != source for it in history.plan.consumers) and source not in history.shovels
     reasons = {it.reason for it in stay.exits if target in it.targets}
     return (lane, *reasons) if is_untouched and message.ttl_ms is None and len(reasons) == 1 else None

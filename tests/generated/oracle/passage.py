@@ -67,7 +67,7 @@ class Passage:
 
     def left_by(self, message: Message) -> float:
         deliveries = self.history.by_queue[self.queue.name].get(message.id)
-        if deliveries and deliveries[-1].verdict in REMOVING and not deliveries[-1].is_uncommitted:
+        if deliveries and deliveries[-1].verdict in REMOVING and deliveries[-1].commit in ("", "committed"):
             return self.history.horizon(deliveries[-1].settled)
         return self.overtaken_at(message)
 

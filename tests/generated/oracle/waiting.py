@@ -1,5 +1,6 @@
 """No message waits beside a consumer that has room for it."""
 
+import bisect
 from collections.abc import Iterator
 
 from tests.generated.ledger import NEVER, Delivery, Session
@@ -10,6 +11,8 @@ from tests.generated.plan import Queue
 
 # The longest wait that a busy machine, a retry delay or the backoff of a dead letter explains.
 MAX_WAIT_SECONDS = 20.0
+# A client that reads nothing for this long has nothing to read.
+READING_SECONDS = 5.0
 Interval = tuple[float, float]
 
 
@@ -43,6 +46,16 @@ def idle_times(history: History, queue: Queue, session: Session) -> Iterator[Int
         yield from without((session.attached, min(session.ended, history.ledger.end)), excluded)
 
 
+def sent_after(history: History, delivery: Delivery) -> float:
+    """The earliest time at which the queue can have sent a delivery. A busy client reads up to a prefetch of messages late."""
+    deliveries = history.by_session[delivery.session]
+    last = first = bisect.bisect_left(deliveries, delivery.time, key=lambda it: it.time)
+    prefetch = history.consumer(delivery.session).prefetch
+    while first > 0 and last - first < prefetch - 1 and deliveries[first].time - deliveries[first - 1].time < READING_SECONDS:
+        first -= 1
+    return deliveries[first].time
+
+
 def ready_times(history: History, queue: Queue, stay: Stay, session: Session, seen: float) -> Iterator[Interval]:
     """The intervals in which the message was certainly available. Each ends with a delivery, which proves that it had not left."""
     deliveries = history.by_queue[queue.name].get(stay.message.id, [])
@@ -52,7 +65,8 @@ def ready_times(history: History, queue: Queue, stay: Stay, session: Session, se
         yield since, min(own) if own else max((it.time for it in deliveries), default=-NEVER)
         return
     for delivery in deliveries:
-        yield since, delivery.time
+        if delivery.time - since >= MAX_WAIT_SECONDS:
+            yield since, sent_after(history, delivery)
         since = min(delivery.settled, history.sessions[delivery.session].ended)
 
 
