@@ -116,6 +116,9 @@ class Generator:
         if self.chance(0.25):
             action = self.random.choice(IDLE_FAULTS)
             self.plan.idle_steps.append(Step(action, nodes=self.draw_nodes(action)))
+        if "wrong clock" in self.actions() and self.chance(0.4):
+            error = self.random.choice(CLOCK_FAULTS["wrong clock"])
+            self.plan.idle_steps.append(Step("wrong clock", nodes=self.draw_nodes("wrong clock"), millis=error, duration=0.5))
 
     def draw_nodes(self, action: str) -> list[str]:
         machines = self.plan.machines

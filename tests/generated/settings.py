@@ -12,7 +12,7 @@ LIMITS: dict[str, tuple[float, list]] = {
     "message-ttl": (0.25, [0, 50, 500, 2000, HOUR_MS]),
     "expires": (0.08, [HOUR_MS]),
     "max-length": (0.3, [0, 1, 5, 30, 200, 100_000]),
-    "max-length-bytes": (0.3, [500, 20_000, 2_000_000, 1 << 30]),
+    "max-length-bytes": (0.3, [500, 4000, 2_000_000, 1 << 30]),
     "max-age": (0.3, ["2s", "1h"]),
     "overflow": (0.45, ["drop-head", "drop-head", "reject-publish", "reject-publish", "reject-publish-dlx"]),
     "dead-letter-strategy": (0.3, ["at-most-once", "at-least-once"]),
