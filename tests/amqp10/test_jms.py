@@ -24,7 +24,10 @@ class Transaction:
         sender.send(payload, state=composite("transactional", txn=self.id))
 
     def accept(self, received):
-        state = composite("transactional", txn=self.id, outcome=composite("accepted"))
+        self.settle(received, "accepted")
+
+    def settle(self, received, outcome):
+        state = composite("transactional", txn=self.id, outcome=composite(outcome))
         self.client.send("disposition", role=True, first=received.id, settled=True, state=state)
 
     def discharge(self, fail=False):
@@ -81,6 +84,16 @@ class Jms(ActiveMq, unittest.TestCase):
         self.client.settle("accepted", second.id)
         transaction.link.detach()
         self.assertEqual(bodies(take(receiver, 1) + receiver.drain()), [0])
+
+    def test_a_release_counts_once_whether_its_transaction_commits_or_not(self):
+        for fail in (False, True):
+            receiver = self.client.receiver(filled(self.client, f"released-{fail}", 1))
+            transaction = Transaction(self.client)
+            transaction.settle(take(receiver, 1)[0], "released")
+            self.assertEqual(transaction.discharge(fail), "accepted")
+            (again,) = take(receiver, 1)
+            self.assertFalse(again.header.first_acquirer)
+            self.assertEqual(again.annotations["x-delivery-count"], 1)
 
     def test_a_commit_waits_for_the_declaration_of_a_queue(self):
         transaction, sender = Transaction(self.client), self.client.sender(None)

@@ -70,6 +70,14 @@ class Server(unittest.TestCase):
         deliveries = [amqp.get(channel, "released"), *amqp.take(channel, "released", 1)]
         self.assertEqual([method.redelivered for method, _, _ in deliveries], [True, True])
 
+    def test_a_declined_message_is_redelivered_for_others(self):
+        address = declare(self.client, "declined")
+        self.client.sender(address).publish(message(b""))
+        self.client.settle("modified", self.client.receiver(address, 1).receive().id, undeliverable=True)
+        again = self.client.receiver(address, 1).receive()
+        self.assertFalse(again.header.first_acquirer)
+        self.assertFalse(again.header.delivery_count)
+
     def test_a_closed_window_stops_transfers_and_its_links_take_turns(self):
         narrow = self.broker.connect(window=0)
         receivers = [narrow.receiver(filled(self.client, f"window-{index}", 3), 3) for index in range(2)]

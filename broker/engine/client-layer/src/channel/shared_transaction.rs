@@ -5,7 +5,9 @@
 
 use rustc_hash::FxHashSet;
 use warren_convert::Incoming;
-use warren_replication::types::QueueId;
+use warren_message::Annotation;
+use warren_replication::types::{Offset, QueueId};
+use warren_shard::step::Local;
 
 use super::barrier::Barrier;
 use super::settle::{Disposition, dispose};
@@ -22,6 +24,16 @@ pub struct SharedTransaction {
     publishes: Publishes,
     /// The settled deliveries, with the numbers of their channels.
     dispositions: Vec<(u16, UnackedDelivery, Disposition)>,
+    annotations: Vec<Annotated>,
+}
+
+/// An annotation that a commit adds to a delivery, before its disposition.
+#[derive(Debug)]
+struct Annotated {
+    channel: u16,
+    queue: QueueId,
+    offset: Offset,
+    annotation: Annotation,
 }
 
 impl SharedTransaction {
@@ -29,6 +41,7 @@ impl SharedTransaction {
     pub fn forget_channel(&mut self, number: u16) -> bool {
         let before = self.dispositions.len();
         self.dispositions.retain(|(channel, ..)| *channel != number);
+        self.annotations.retain(|annotated| annotated.channel != number);
         self.dispositions.len() < before
     }
 
@@ -56,6 +69,15 @@ impl Channel {
         ctx.require_lease()?;
         let routed = self.route(ctx, message)?;
         if routed.is_returned() { Ok(false) } else { transaction.publishes.add(ctx, routed).map(|()| true) }
+    }
+
+    /// Like [`Channel::annotate`], but the annotation waits for the transaction.
+    pub fn annotate_in(&self, transaction: &mut SharedTransaction, tag: u64, annotation: Annotation) {
+        if let Some(delivery) = self.unacked.get(tag).filter(|delivery| !delivery.is_requeued) {
+            let annotated =
+                Annotated { channel: self.number, queue: delivery.queue, offset: delivery.offset, annotation };
+            transaction.annotations.push(annotated);
+        }
     }
 
     /// Like [`Channel::settle`], but the disposition waits for the transaction. A stream keeps its messages whatever the
@@ -107,6 +129,11 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         let queues: FxHashSet<QueueId> =
             transaction.dispositions.iter().map(|(_, delivery, _)| delivery.queue).collect();
+        if is_committed {
+            for Annotated { queue, offset, annotation, .. } in transaction.annotations {
+                ctx.batch.push(queue, Local::Annotate(offset, vec![annotation]));
+            }
+        }
         for (channel, delivery, disposition) in transaction.dispositions {
             let disposition = if is_committed { disposition } else { Disposition::Requeue };
             dispose(ctx, &mut self.streams, channel, delivery, disposition);

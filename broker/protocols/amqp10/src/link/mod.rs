@@ -302,14 +302,25 @@ impl Link {
         self.channel.annotate(turn.ctx, tag, annotations);
     }
 
-    /// Records in the message that the client is about to release it. Older nodes would not hide that record.
-    pub(crate) fn count_release(&mut self, turn: &mut Turn<'_>, tag: u64) {
-        if let Role::Consumer(consumer) = &self.role
-            && let Some(counts) = consumer.released(tag)
-            && turn.ctx.broker().catalog().supports(Capability::MessageHistory)
-        {
-            self.annotate(turn, tag, vec![counts.to_annotation()]);
+    /// Records in the message that the client is about to return it in a way that its queue does not count. In a
+    /// transaction, that happens at the commit.
+    pub(crate) fn count_release(
+        &mut self,
+        turn: &mut Turn<'_>,
+        tag: u64,
+        transaction: Option<&Bytes>,
+    ) -> Result<(), Fault> {
+        let Role::Consumer(consumer) = &self.role else { return Ok(()) };
+        // Older nodes would not hide the record.
+        let is_supported = turn.ctx.broker().catalog().supports(Capability::MessageHistory);
+        let Some(counts) = consumer.released(tag).filter(|_| is_supported) else { return Ok(()) };
+        match transaction {
+            Some(id) => {
+                turn.in_transaction(id, |_, work| self.channel.annotate_in(work, tag, counts.to_annotation()))?
+            }
+            None => self.annotate(turn, tag, vec![counts.to_annotation()]),
         }
+        Ok(())
     }
 
     /// The later frames of the connection that must wait for this link.

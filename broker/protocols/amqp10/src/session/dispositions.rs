@@ -41,11 +41,10 @@ impl Session {
                 })?;
             }
         }
-        if disposition == Disposition::Release && transaction.is_none() {
+        if matches!(disposition, Disposition::Release | Disposition::Decline { is_counted: false }) {
             for delivery in &deliveries {
                 self.with_link(ctx, shared, delivery.handle, |link, turn| {
-                    link.count_release(turn, delivery.tag);
-                    Ok(())
+                    link.count_release(turn, delivery.tag, transaction)
                 })?;
             }
         }
