@@ -129,7 +129,7 @@ impl Server {
             let path = (api.settings.metrics_path.clone(), "/metrics");
             start(listener, routes::metrics(api.clone()), path, SCRAPERS, encryption);
         }
-        served.join_next().await.transpose()?.unwrap_or(Ok(()))
+        first_failure(served).await
     }
 
     /// The internal routes for other nodes, to which the node's gRPC services can be added.
@@ -147,5 +147,30 @@ impl Server {
             api.oneshot(request).await.into_response()
         };
         Router::new().fallback(others).into()
+    }
+}
+
+/// Waits until a listener ends. A runtime that shuts down may cancel the listeners before this task, which is no failure.
+async fn first_failure(mut listeners: JoinSet<std::io::Result<()>>) -> std::io::Result<()> {
+    match listeners.join_next().await {
+        Some(Ok(result)) => result,
+        Some(Err(error)) if error.is_panic() => Err(error.into()),
+        Some(Err(_)) | None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_listeners_error_is_a_failure() {
+        let mut cancelled = JoinSet::new();
+        cancelled.spawn(std::future::pending()).abort();
+        assert!(first_failure(cancelled).await.is_ok());
+
+        let mut failed = JoinSet::new();
+        failed.spawn(async { Err(std::io::Error::other("the socket is closed")) });
+        assert!(first_failure(failed).await.is_err());
     }
 }
