@@ -31,8 +31,6 @@ from tests.support.commit import seed_of_the_commit
 # The number of violations of each rule that are printed.
 EXAMPLES = 3
 QUEUE_COLUMNS = "name,state,why,leader,mirrors,in_sync,messages_ready,messages_unacknowledged,messages_deferred,messages_removed"
-# A simulation of at least this many seeds must reach every rare branch.
-SEEDS_FOR_ALL_BRANCHES = 40
 
 
 class Result(NamedTuple):
@@ -127,8 +125,7 @@ def run_seeds(seeds: range, options: argparse.Namespace) -> bool:
         results = [it for it in pool.map(run_if_in_time, seeds) if it]
     counts = sum((it.branches for it in results), collections.Counter())
     print("Rare branches:", *(f"{counts[name]:>9}  {name}" for name in sorted(branches.declared())), sep="\n")
-    is_thorough = options.simulator and len(results) >= SEEDS_FOR_ALL_BRANCHES
-    unreached = branches.declared() - set(counts) if is_thorough else set()
+    unreached = branches.overdue(counts, simulated_seeds=len(results) if options.simulator else 0)
     if unreached:
         print(f"FAILED: no seed has reached {', '.join(sorted(unreached))}")
     failed = sum(not it.has_passed for it in results)
