@@ -43,6 +43,8 @@ pub(crate) struct Consumer {
     pub(super) is_settled: bool,
     /// Whether it receives copies, which need no acknowledgement.
     pub(super) is_browser: bool,
+    /// Whether its source is a stream.
+    pub(super) reads_stream: bool,
     /// Whether the client uses JMS, which has only the delivery count to recognize a redelivery.
     pub(super) is_jms: bool,
     /// Whether converted messages get the time of their publish as an annotation. The others are stored with it.
@@ -79,6 +81,7 @@ impl Consumer {
             is_settled: kind != Kind::Queue || attach.snd_settle_mode == Some(sender_settle_mode::SETTLED),
             max_size: attach.max_message_size.filter(|size| *size > 0).unwrap_or(u64::MAX),
             is_browser: false,
+            reads_stream: false,
             is_jms: false,
             adds_received_time: false,
             adds_sent_time: false,
@@ -178,10 +181,11 @@ impl Consumer {
     }
 
     /// The counts of a delivery after the client has released it. `None` for JMS clients, which release the messages that
-    /// they have only prefetched.
+    /// they have only prefetched, and for a stream, whose messages never change.
     pub(super) fn released(&self, tag: u64) -> Option<Counts> {
         let counts = self.counts.get(&tag).copied().unwrap_or_default();
-        (!self.is_jms).then_some(Counts { releases: counts.releases.saturating_add(1), ..counts })
+        let is_counted = !self.is_jms && !self.reads_stream;
+        is_counted.then_some(Counts { releases: counts.releases.saturating_add(1), ..counts })
     }
 
     /// Forgets a delivery, and with `multiple` all earlier ones.

@@ -158,8 +158,9 @@ impl Link {
                 // Every consumer of a stream receives copies.
                 let is_stream =
                     turn.ctx.operate(|it| Ok(it.catalog.queue_named(&it.access.vhost, &self.queue)?.1.is_stream()));
+                consumer.reads_stream = is_stream == Ok(true);
                 consumer.is_browser =
-                    source.distribution_mode.as_ref().is_some_and(|mode| mode.0 == "copy") && is_stream != Ok(true);
+                    source.distribution_mode.as_ref().is_some_and(|mode| mode.0 == "copy") && !consumer.reads_stream;
             }
             Some(Address::Exchange { name, key: Some(key), .. }) if kind.is_some_and(jms::Kind::is_topic) => {
                 exclusive = self.plan_subscription(
