@@ -132,7 +132,7 @@ class Ledger:
     tallies: list[Tally] = field(default_factory=list)
     # From then on there are no publishes, and consumers stay and acknowledge everything.
     calm_from: float = NEVER
-    # They have caught up, and leave.
+    # When the consumers have caught up, and leave.
     calm_until: float = NEVER
     end: float = NEVER
 

@@ -12,7 +12,7 @@ from tests.generated.clients import PROTOCOLS, base
 from tests.generated.cluster import PlannedCluster
 from tests.generated.inspector import Failed, Inspector
 from tests.generated.ledger import Census, Ledger, Sighting, Tally
-from tests.generated.oracle import accounting, judge
+from tests.generated.oracle import accounting, counts, judge
 from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.waiting import MAX_WAIT_SECONDS
@@ -185,18 +185,22 @@ class Trial:
         if any(it.type == "stream" for it in self.lasting):
             time.sleep(max(0, since + RETENTION_SECONDS - time.monotonic()))
 
-    def tally_streams(self) -> None:
-        for queue in self.lasting:
-            if queue.type == "stream":
-                row = self.row(queue)
-                self.ledger.tallies.append(Tally(queue.name, row["messages"], row.get("messages_removed", {})))
+    def tally_streams(self) -> list[Tally]:
+        rows = {queue.name: self.row(queue) for queue in self.lasting if queue.type == "stream"}
+        return [Tally(name, row["messages"], row.get("messages_removed", {})) for name, row in rows.items()]
+
+    def tally_idle_streams(self) -> list[Tally]:
+        """Leaves out the streams that still change. Their limits may have yet to remove messages for the latest arrivals."""
+        earlier = self.tally_streams()
+        self.await_retention(time.monotonic())
+        return [it for it in self.tally_streams() if it in earlier]
 
     def perform_idle_steps(self) -> None:
-        self.tally_streams()
+        self.ledger.tallies += self.tally_idle_streams()
         for step in self.plan.idle_steps:
             self.operator.perform(step)
         self.await_retention(self.ledger.operations[-1].end)
-        self.tally_streams()
+        self.ledger.tallies += self.tally_streams()
 
     def take_census(self) -> None:
         """Records the counts, empties the queues, and records their exits."""
@@ -213,6 +217,7 @@ class Trial:
             worker.start()
         self.await_attached(self.final_readers)
         self.await_progress(self.is_empty, self.final_readers)
+        self.await_stream_readers(censuses)
         for queue, census in zip(self.lasting, censuses, strict=True):
             row = self.row(queue)
             census.removed = row.get("messages_removed", {})
@@ -223,6 +228,13 @@ class Trial:
         self.stop(self.final_readers)
         self.operator.await_truth("at the end")
         self.inspector.command("queues", "verify")
+
+    def await_stream_readers(self, censuses: list[Census]) -> None:
+        """A stream's limits can excuse the loss of every message, so `is_empty` may not have waited for its reader."""
+        journeys = Journeys(History(self.plan, dataclasses.replace(self.ledger, end=time.monotonic())))
+        for worker, census in zip(self.final_readers, censuses, strict=True):
+            if worker.queue.type == "stream" and not counts.can_shrink(journeys, worker.queue):
+                self.await_progress(lambda worker=worker, census=census: worker.received >= census.ready, [worker])
 
     def is_empty(self) -> bool:
         """Whether the queues and the delayed exchanges are empty, and the shovels and readers of streams have caught up."""

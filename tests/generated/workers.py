@@ -130,6 +130,7 @@ class ConsumingWorker(Worker):
             # The queue lives on the node that declared it.
             self.nodes = itertools.repeat(next(self.nodes))
         self.last_delivery = -NEVER
+        self.received = 0
         self.has_declined = False
         # The messages that the publishers have recorded, by ID.
         self.messages: dict[str, Message] = {}
@@ -141,7 +142,7 @@ class ConsumingWorker(Worker):
     @property
     def is_attached(self) -> bool:
         """Whether it has a session that it will keep."""
-        return bool(self.session and self.session.attached < self.session.ended == NEVER)
+        return bool(self.session and self.session.attached < self.session.ended == NEVER) and not self.has_declined
 
     def run(self) -> None:
         start = time.monotonic() + self.consumer.starts_after
@@ -151,6 +152,7 @@ class ConsumingWorker(Worker):
 
     def record(self, session: Session, incoming: base.Incoming) -> Delivery:
         self.last_delivery = time.monotonic()
+        self.received += 1
         name = base.name_in(incoming.body)
         self.messages |= {it.id: it for it in self.ledger.messages[len(self.messages):]}
         is_intact = name in self.messages and incoming.body == base.body_of(name, self.messages[name].size)

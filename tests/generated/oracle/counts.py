@@ -14,26 +14,34 @@ def counted_as(exit: Exit) -> str:
     return "moved" if exit.targets and exit.way != "shovel" else exit.reason
 
 
+def can_grow(journeys: Journeys, queue: Queue) -> bool:
+    """Whether messages can arrive after the last publish."""
+    return not all(it.is_direct for it in journeys.stays[queue.name].values())
+
+
+def can_shrink(journeys: Journeys, queue: Queue) -> bool:
+    """Whether a queue without consumers can deliver fewer messages than it has reported."""
+    history = journeys.history
+    versions = history.rules(queue.name)
+    if any(it.max_age is not None or (it.drops_head and can_grow(journeys, queue)) for it in versions):
+        return True
+    if queue.type == "stream":
+        # The count of a stream includes compacted records and those of transactions that no reader gets.
+        return any(it.get("cleanup-policy") for it in versions) or journeys.crowds[queue.name].has_extras
+    return queue.name in history.shovels or any(it.message.ttl_ms is not None for it in journeys.stays[queue.name].values())
+
+
 def ready_counts(journeys: Journeys) -> Iterator[Violation]:
     """The final reader gets the messages that were reported as ready, and a queue without consumers has kept its length limit."""
     history = journeys.history
     for census in history.ledger.censuses:
         queue = history.plan.queue(census.queue)
-        stays = journeys.stays[queue.name].values()
         sessions = [it for it in history.readers[queue.name] if it.client == final_reader(queue).name]
         read = sum(len(history.by_session.get(it.id, [])) for it in sessions)
         versions = history.rules(queue.name)
-        can_grow = not all(it.is_direct for it in stays)
-        can_expire = any(it.max_age is not None for it in versions) or any(it.message.ttl_ms is not None for it in stays)
-        can_shrink = can_expire or (can_grow and any(it.drops_head for it in versions))
-        if queue.type == "stream":
-            # The count of a stream includes compacted records and those of transactions that no reader gets.
-            can_shrink |= any(it.get("cleanup-policy") for it in versions) or journeys.crowds[queue.name].has_extras
-        else:
-            can_shrink |= queue.name in history.shovels
-        if history.may_lose(queue.name, history.ledger.calm_from):
-            continue
-        if (census.ready > read and not can_shrink) or (census.ready < read and not can_grow):
+        has_shrunk = census.ready > read and not can_shrink(journeys, queue)
+        has_grown = census.ready < read and not can_grow(journeys, queue)
+        if (has_shrunk or has_grown) and not history.may_lose(queue.name, history.ledger.calm_from):
             yield Violation("count", f"{queue.name} reported {census.ready} ready messages, and then delivered {read}")
         if queue.type != "stream" and len(history.readers[queue.name]) == len(sessions) and queue.name not in history.shovels:
             extra = queue.type == "quorum" and any(it.rejects for it in versions)

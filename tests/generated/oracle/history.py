@@ -9,6 +9,8 @@ from tests.generated.plan import Consumer, Plan, Queue, final_reader
 
 # A client gets no reply to an acknowledgement, and an old policy ends on each leader separately. Both count as done after this time.
 COMMIT_SECONDS = 3.0
+# The nodes compare their clocks at least this often (REPLICATION.md §6.12).
+CLOCK_SECONDS = 5.0
 REMOVING = ("ack", "forward", "reject")
 # A silent node keeps the temporary queues of its clients for 15 seconds (REPLICATION.md §6.13), including its return.
 BRIEF_FREEZE_SECONDS = 11.0
@@ -74,7 +76,7 @@ class History:
 
     def clock_gain(self, start: float, end: float = NEVER) -> float:
         """The seconds by which a deadline that was set at `start` can pass early, because all clocks were ahead (REPLICATION.md §6.12)."""
-        return max((it.clock_error for it in self.ledger.operations if it.start <= end and it.end + COMMIT_SECONDS >= start), default=0)
+        return max((it.clock_error for it in self.ledger.operations if it.start <= end and it.end + CLOCK_SECONDS >= start), default=0)
 
     def clock_lag(self, time: float) -> float:
         """The seconds by which a deadline can pass late, because the clocks were corrected before that time."""

@@ -194,7 +194,7 @@ class Journeys:
         return message.sent + min(lifetimes, default=NEVER) - CLOCK_SLACK - self.history.clock_gain(message.sent, left_by) <= left_by
 
     def max_returns(self, queue: Queue, message: Message) -> float:
-        """An upper bound of the returns up to the last one that can exceed a delivery limit.
+        """An upper bound of the message's returns, or 0 if none of them can have removed it.
 
         Messages on their way to a failed node or a cancelled consumer count as delivered, but the latter are requeued above the limit.
         """

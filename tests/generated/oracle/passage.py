@@ -58,7 +58,10 @@ class Passage:
         history = self.history
         if history.has_fault(message.sent, successor.time):
             return False
-        return all(it.id == successor.session or history.has_stayed(it) or history.horizon(it.ended) < message.sent
+        # A run does not wait for consumers that a selector may have blocked.
+        is_selective = any(history.consumer(it.id).colour for it in history.readers[self.queue.name])
+        may_block = is_selective and any(it.has_groups or it.get("single-active-consumer") for it in history.rules(self.queue.name))
+        return all(it.id == successor.session or (history.has_stayed(it) and not may_block) or history.horizon(it.ended) < message.sent
                    for it in history.readers[self.queue.name] if it.opened <= successor.time)
 
     def overtaken_at(self, message: Message) -> float:
@@ -74,7 +77,9 @@ class Passage:
     def room_of(self, session: Session, start: float, end: float) -> int:
         """The number of messages of any kind that the session certainly accepted throughout the interval."""
         consumer = self.history.consumer(session.id)
-        is_present = session.attached < start and session.ended > end and not self.history.is_disturbed(session, start, end)
+        # AMQP 1.0 has no reply to the first credit.
+        has_room_from = self.history.horizon(session.attached) if consumer.protocol == "amqp10" else session.attached
+        is_present = has_room_from < start and session.ended > end and not self.history.is_disturbed(session, start, end)
         if not is_present or consumer.is_selective or consumer.style == "get" or consumer.protocol not in ("amqp091", "amqp10", "stomp"):
             return 0
         return min(consumer.prefetch, MAX_ROOM)
