@@ -78,7 +78,7 @@ enum Next {
 struct ElectionTimer {
     lease: Duration,
     silence: Duration,
-    /// When this process started, or last resumed from a suspension longer than `silence`.
+    /// When this process started, or last resumed from a suspension longer than `silence` and the allowance.
     awake: Instant,
     last_poll: Instant,
     /// Nodes seen alive since `awake`. A node that has just started or resumed has no recent gossip from the others,
@@ -120,8 +120,9 @@ impl ElectionTimer {
 
     fn poll(&mut self, observed: &Observation) -> Next {
         let now = observed.now;
-        // This process was suspended, so the silence is no evidence that the leader failed.
-        if now > self.last_poll + self.silence {
+        // This process was suspended, so the silence is no evidence that the leader failed. The recurring pauses of a
+        // starved node do not count, or it would begin its wait again after each, and never campaign.
+        if now > self.last_poll + self.silence + observed.allowance {
             self.awake = now;
             self.seen.clear();
             self.since = None;
