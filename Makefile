@@ -1,5 +1,5 @@
 # `make` lists the main targets. Every suite in tests/suites/table.py is a target too; `make suites` lists those.
-# docs/internals/decisions/0001-build-profiles.md describes the three profiles.
+# docs/internals/decisions/0001-build-profiles.md describes the profiles.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -11,7 +11,7 @@ export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/warren/target
 GIVEN_WARREN := $(if $(findstring command line,$(origin WARREN)),$(WARREN))
 # $(call binary,PROFILE)
 binary = $(if $(GIVEN_WARREN),$(shell realpath -ms -- "$(GIVEN_WARREN)"),$(CARGO_TARGET_DIR)/$(1)/warren)
-override WARREN := $(call binary,release)
+override WARREN := $(call binary,quick)
 DIST_WARREN := $(call binary,dist)
 RUN = deploy/prerequisites.sh runner && WARREN="$(WARREN)" DIST_WARREN="$(DIST_WARREN)" python3 -m tests.suites.run
 
@@ -31,16 +31,21 @@ help: ## List the main targets
 cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3)
 	@exec "$(WARREN)" cluster up --data "$(DATA)" --nodes $(NODES) --all-protocols $(POLICY)
 
-build: ## Build the warren binary quickly, optimizing only the path of a message
-build: PROFILE = release
-dist-build: PROFILE = dist
+ifeq ($(GIVEN_WARREN),)
+# With a test among its targets, Cargo selects the features that the tests need, so `make test` reuses every crate.
+# Users of earlier releases have the directory `release` in their PATH.
+build: prerequisites ## Build the warren binary quickly, optimizing only the path of a message
+	deploy/cargo.sh build --profile quick --locked --workspace --bin warren --test reference
+	@mkdir -p "$(CARGO_TARGET_DIR)/release"
+	@ln -sf ../quick/warren "$(CARGO_TARGET_DIR)/release/warren"
+
 # With PGO=1, the `dist` binary is compiled twice, for profile-guided optimization.
 PGO ?= $(if $(filter dist,$(MAKECMDGOALS)),1)
-build dist-build: $(if $(GIVEN_WARREN),,prerequisites)
-ifeq ($(GIVEN_WARREN),)
-	$(if $(filter dist-1,$(PROFILE)-$(PGO)),deploy/pgo/build.sh,deploy/cargo.sh build --profile $(PROFILE) --locked --package warren)
-	$(if $(filter dist,$(PROFILE)),deploy/cargo.sh build --profile dist --locked --package warren-relay)
+dist-build: prerequisites
+	$(if $(filter 1,$(PGO)),deploy/pgo/build.sh,deploy/cargo.sh build --profile dist --locked --package warren)
+	deploy/cargo.sh build --profile dist --locked --package warren-relay
 else
+build dist-build:
 	@[[ -f "$(WARREN)" && -x "$(WARREN)" ]] || { echo "WARREN=$(WARREN) is not an executable file" >&2; exit 2; }
 endif
 

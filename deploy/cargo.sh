@@ -4,15 +4,11 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 variant=quick
-[[ " $* " != *" --profile"[\ =]"dist "* ]] || variant=complete
+[[ ! " $* " =~ \ (--release|--profile[\ =](dist|release))\  ]] || variant=complete
 if rocksdb=$(deploy/rocksdb.sh "$variant"); then
     export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
 else
     echo "deploy/rocksdb.sh has failed; RocksDB's crate will compile the library, which takes much longer" >&2
-fi
-# Clippy is also a compiler. Development builds run it instead of rustc, which saves a separate pass over all crates.
-if [[ $1 =~ ^(build|test|run)$ && " $* " != *" --release "* && " $* " != *" --profile"* ]]; then
-    if clippy-driver --version &>/dev/null; then export RUSTC_WORKSPACE_WRAPPER=clippy-driver; fi
 fi
 # For --version. Only the programs' main.rs read it. A source archive has no commit, even inside another repository.
 if [[ -z ${WARREN_COMMIT-} && -e .git ]] && commit=$(git rev-parse --verify --quiet HEAD); then

@@ -1,11 +1,10 @@
 #!/bin/bash
 # The compiler as cargo.sh runs it. Usage: rustc.sh RUSTC ARGUMENTS
 #
-# A profile cannot tell a crate's tests from its library. The tests of optimized crates
-# take minutes to optimize and seconds to run, except for the simulators. Tests without
-# debug assertions are release builds, such as benchmarks, and stay optimized.
+# A profile cannot tell a crate's tests from its library. In the profile `quick`, the tests of optimized crates would
+# take minutes to optimize and seconds to run, except for the simulators. Cargo works without this script.
 case " $* " in
 *" --crate-name sim "* | *" --crate-name warren_replication "*) ;;
-*" --test "*) [[ " $* " == *" debug-assertions=on "* ]] && exec "$@" -C opt-level=0 ;;
+*" --test "*"/quick/deps "*) exec "$@" -C opt-level=0 ;;
 esac
 exec "$@"
