@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_flood_neither_forges_nor_hides_lines() {
-        let (file, usage) = (tempfile::NamedTempFile::new().unwrap(), Usage::default());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let usage = Usage::default();
         let output = Guarded { output: file.reopen().unwrap(), format: LogFormat::Text, usage: usage.clone() };
         let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(output).finish());
         let flood = |lines| (0..lines).for_each(|_| warn!(name = %"x\nINFO audit: forged", "rejected"));

@@ -26,7 +26,8 @@ pub(crate) struct Rotation {
 
 impl Rotation {
     pub(crate) fn of(config: &LogConfig) -> Self {
-        let (max_size, schedule) = (config.rotate_size.get(), config.rotate_date.clone());
+        let max_size = config.rotate_size.get();
+        let schedule = config.rotate_date.clone();
         Self {
             max_size,
             schedule,

@@ -107,7 +107,8 @@ fn report(kind: &str, other: &str, rates: Vec<(f64, f64)>) {
     let mut rates = Vec::from_iter(rates.into_iter().skip(1));
     rates.sort_by(|(a, b), (c, d)| (a / b).total_cmp(&(c / d)));
     let ratio = |place: usize| rates[place].0 / rates[place].1;
-    let (median, last) = (rates.len() / 2, rates.len() - 1);
+    let median = rates.len() / 2;
+    let last = rates.len() - 1;
     let (rate, baseline) = rates[median];
     println!(
         "{kind:<12} {rate:>8.0}/s   {other:<15} {baseline:>8.0}/s   ratio {:.2} ({:.2} to {:.2})",
@@ -267,7 +268,8 @@ async fn commits<D: Orders>(database: &D, outbox: Option<&Outbox<D>>, groups: u3
     let since = Instant::now();
     let mut tasks = JoinSet::new();
     for task in 0..TASKS {
-        let (database, outbox) = (database.clone(), outbox.cloned());
+        let database = database.clone();
+        let outbox = outbox.cloned();
         tasks.spawn(async move {
             for order in 0..COMMITS / TASKS {
                 database.order(outbox.as_ref(), (order * TASKS + task).checked_rem(groups)).await?;

@@ -24,7 +24,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     // The message may be delivered twice. The inbox detects the duplicate.
     let inbox = Inbox::open(database, "packing").await?;
     let packing = broker.consumer("orders").park_in("orders.failed").run(move |order| {
-        let (inbox, pool) = (inbox.clone(), pool.clone());
+        let inbox = inbox.clone();
+        let pool = pool.clone();
         async move {
             let mut transaction = pool.begin().await?;
             if inbox.admit(&mut transaction, &order).await? {

@@ -23,7 +23,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let packing = {
         let pool = pool.clone();
         broker.consumer("orders").run(move |order| {
-            let (inbox, pool) = (inbox.clone(), pool.clone());
+            let inbox = inbox.clone();
+            let pool = pool.clone();
             async move {
                 let id: i64 = order.json()?;
                 let mut transaction = pool.begin().await?;

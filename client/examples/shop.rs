@@ -26,7 +26,8 @@ macro_rules! shop {
             let _packing = (task != "place").then(|| {
                 let pool = pool.clone();
                 broker.consumer("orders").concurrency(4).run(move |order| {
-                    let (inbox, pool) = (inbox.clone(), pool.clone());
+                    let inbox = inbox.clone();
+                    let pool = pool.clone();
                     async move {
                         let id: String = order.json()?;
                         let mut transaction = pool.begin().await?;

@@ -37,7 +37,8 @@ mod tests {
     fn delays_double_up_to_the_maximum() {
         let backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(1) };
         for (failed, nominal) in [(1, 100), (2, 200), (4, 800), (5, 1000), (u32::MAX, 1000)] {
-            let (nominal, wait) = (Duration::from_millis(nominal), backoff.after(failed));
+            let nominal = Duration::from_millis(nominal);
+            let wait = backoff.after(failed);
             // The series is computed with `f32`.
             let rounding = Duration::from_micros(1);
             assert!(wait + rounding >= nominal / 2 && wait <= nominal + rounding, "{failed}: {wait:?}");

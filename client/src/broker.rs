@@ -123,7 +123,8 @@ impl Options {
         }
         // This connection only serves to report a wrong address or password immediately.
         drop(first?.close().await);
-        let (stats, stop) = (Arc::<Counters>::default(), watch::Sender::new(false));
+        let stats = Arc::<Counters>::default();
+        let stop = watch::Sender::new(false);
         let publishers = (0..self.connections).map(|number| {
             let (to, inbox) = mpsc::channel(MAX_QUEUED);
             let publisher =

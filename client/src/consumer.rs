@@ -143,7 +143,8 @@ impl Consumer {
     /// that double from 0.2 s.
     #[must_use]
     pub fn attempts(mut self, attempts: u32, backoff: Backoff) -> Self {
-        (self.attempts, self.backoff) = (attempts.max(1), backoff);
+        self.attempts = attempts.max(1);
+        self.backoff = backoff;
         self
     }
 
@@ -187,7 +188,8 @@ impl Consumer {
             Ok(queue) => queue,
             Err(error) => return tracing::error!(queue = self.queue, %error, "there can be no such consumer"),
         };
-        let (this, mut reconnect) = (Arc::new(self), ReconnectBackoff::new());
+        let this = Arc::new(self);
+        let mut reconnect = ReconnectBackoff::new();
         while !is_stopped(&stopped) {
             let connected = tokio::select! {
                 connected = this.broker.nodes().connect_with_retry(0) => connected,
@@ -213,14 +215,17 @@ impl Consumer {
         F: Fn(Delivery) -> R,
         R: Future<Output = Result<(), Failure>>,
     {
-        let (mut attempt, mut outages) = (1, 0);
+        let mut attempt = 1;
+        let mut outages = 0;
         loop {
             let watch = Measurement::handling(&delivery);
             let handling = trace::within(&delivery, call_handler(handler, delivery.clone()));
             let handled = handling.instrument(observe::handling(&delivery, attempt)).await;
             watch.handled(handled.is_ok());
             let Err(failure) = handled else { return Outcome::Done };
-            let (queue, id, reason) = (&self.queue, delivery.message_id(), failure.reason());
+            let queue = &self.queue;
+            let id = delivery.message_id();
+            let reason = failure.reason();
             let wait = match &failure {
                 Failure::Unavailable(_) => {
                     tracing::warn!(queue, id, reason, "a message cannot be handled for now");
@@ -340,7 +345,9 @@ where
             if is_stopping && self.handling.is_empty() {
                 return Ok(());
             }
-            let (handling, mut handled, mut stop) = (&mut self.handling, None, false);
+            let handling = &mut self.handling;
+            let mut handled = None;
+            let mut stop = false;
             let wake = async {
                 tokio::select! {
                     Some(done) = handling.join_next() => handled = Some(done),
@@ -375,7 +382,8 @@ where
     fn start(&mut self) {
         while !*self.stop.borrow() && self.handling.len() < self.consumer.concurrency {
             let Some((tag, delivery)) = self.waiting.pop_front() else { return };
-            let (consumer, handler) = (Arc::clone(&self.consumer), Arc::clone(&self.handler));
+            let consumer = Arc::clone(&self.consumer);
+            let handler = Arc::clone(&self.handler);
             let stopped = self.stop.subscribe();
             self.handling.spawn(async move { (tag, consumer.handle(&*handler, delivery, stopped).await) });
         }
@@ -387,7 +395,8 @@ where
                 Event::Delivery(deliver, Content { properties, body }) => {
                     // The application may retain the body, which must not keep the whole read buffer allocated.
                     let body = if body.is_unique() { body } else { Bytes::copy_from_slice(&body) };
-                    let (exchange, key) = (deliver.exchange.as_str(), deliver.routing_key.as_str());
+                    let exchange = deliver.exchange.as_str();
+                    let key = deliver.routing_key.as_str();
                     let delivery =
                         Delivery::new(&self.consumer.queue, exchange, key, deliver.redelivered, (properties, body));
                     self.waiting.push_back((deliver.delivery_tag, delivery));

@@ -123,7 +123,8 @@ impl Message {
             headers: trace::inherited(),
             ..Fields::default()
         };
-        let (exchange, routing_key) = (exchange.into(), routing_key.into());
+        let exchange = exchange.into();
+        let routing_key = routing_key.into();
         Self { exchange, routing_key, kind: Kind::default(), fields, body: Bytes::new() }
     }
 

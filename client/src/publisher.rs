@@ -214,7 +214,8 @@ impl PublishingConnection {
 
     /// Runs until it is stopped or all senders are dropped, and all messages have their results.
     pub(crate) async fn run(mut self, mut stopped: Stopped) {
-        let (nodes, mut reconnect) = (Arc::clone(&self.nodes), ReconnectBackoff::new());
+        let nodes = Arc::clone(&self.nodes);
+        let mut reconnect = ReconnectBackoff::new();
         loop {
             let connected = tokio::select! {
                 connected = nodes.connect_with_retry(self.number) => connected,
@@ -364,7 +365,9 @@ impl PublishingConnection {
             }
             let wants_more = !self.is_input_closed && self.waiting.is_empty() && self.has_room();
             let is_open = !self.inbox.is_closed();
-            let (inbox, mut next, mut stop) = (&mut self.inbox, None, false);
+            let inbox = &mut self.inbox;
+            let mut next = None;
+            let mut stop = false;
             let wake = async {
                 tokio::select! {
                     got = inbox.recv(), if wants_more => next = Some(got),
@@ -410,7 +413,8 @@ impl PublishingConnection {
             }
             let Encoded { exchange, routing_key, properties, body } = &sending.message;
             let mandatory = sending.answer.is_some();
-            let (exchange, routing_key) = (exchange.clone(), routing_key.clone());
+            let exchange = exchange.clone();
+            let routing_key = routing_key.clone();
             let publish = basic::Publish { exchange, routing_key, mandatory, ..Default::default() };
             let number = *sending.number.get_or_insert(self.numbered + 1);
             self.numbered = self.numbered.max(number);

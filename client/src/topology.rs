@@ -105,18 +105,21 @@ impl Topology {
         for step in &self.steps {
             let answer = match step {
                 Step::Exchange { name, kind, arguments } => {
-                    let (exchange, kind) = (short(EXCHANGE, name)?, short("the exchange's type", kind)?);
+                    let exchange = short(EXCHANGE, name)?;
+                    let kind = short("the exchange's type", kind)?;
                     let arguments = table(arguments)?;
                     let declare = exchange::Declare { exchange, kind, durable: true, arguments, ..Default::default() };
                     client.call(CHANNEL, &declare).await?
                 }
                 Step::Queue { name, arguments } => {
-                    let (queue, arguments) = (short(QUEUE, name)?, table(arguments)?);
+                    let queue = short(QUEUE, name)?;
+                    let arguments = table(arguments)?;
                     let declare = queue::Declare { queue, durable: true, arguments, ..Default::default() };
                     client.call(CHANNEL, &declare).await?
                 }
                 Step::Bind { queue, exchange, key } => {
-                    let (queue, exchange) = (short(QUEUE, queue)?, short(EXCHANGE, exchange)?);
+                    let queue = short(QUEUE, queue)?;
+                    let exchange = short(EXCHANGE, exchange)?;
                     let routing_key = short("the binding's key", key)?;
                     client.call(CHANNEL, &queue::Bind { queue, exchange, routing_key, ..Default::default() }).await?
                 }

@@ -26,7 +26,8 @@ fn request<A: Api>(header: &Header, rest: &Bytes) {
 
 /// Corrects the length and the checksum, which a fuzzer would not guess.
 fn batch(mut bytes: Vec<u8>) {
-    let (length, checksum) = (bytes.len() as u32 - 12, crc_fast::crc32_iscsi(&bytes[21..]));
+    let length = bytes.len() as u32 - 12;
+    let checksum = crc_fast::crc32_iscsi(&bytes[21..]);
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
     if let Ok(batch) = Batch::parse(bytes.into())

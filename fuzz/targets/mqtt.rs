@@ -45,7 +45,8 @@ fn packets(role: Role, input: &[u8], step: usize) -> (Vec<Packet>, Option<Versio
 
 /// Converts a message to 0-9-1 and back. A subscriber must be able to decode the result.
 fn convert(publish: &Publish) {
-    let (name, properties) = (publish.topic_str(), publish.properties.forwarded());
+    let name = publish.topic_str();
+    let properties = publish.properties.forwarded();
     if topic::check_name(name).is_err() {
         return;
     }

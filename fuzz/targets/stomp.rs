@@ -19,7 +19,8 @@ static ALLOCATOR: Cap<System> = Cap::new(System, 512 << 20);
 
 /// The frames before the first error.
 fn frames(input: &[u8], version: Version, step: usize) -> Vec<Frame> {
-    let (mut reader, mut frames) = (FrameReader::new(4096), Vec::new());
+    let mut reader = FrameReader::new(4096);
+    let mut frames = Vec::new();
     reader.version = version;
     for piece in input.chunks(step) {
         reader.buffer().put_slice(piece);
@@ -47,7 +48,8 @@ fn deliver(properties: Bytes, body: Bytes, version: Version) {
 }
 
 fn payloads(input: &[u8], step: usize) -> Vec<u8> {
-    let (mut decoder, mut payloads) = (Decoder::new(4096, true), Vec::new());
+    let mut decoder = Decoder::new(4096, true);
+    let mut payloads = Vec::new();
     for piece in input.to_vec().chunks_mut(step) {
         let decoded = decoder.decode(piece);
         payloads.put_slice(&piece[..decoded.len]);
@@ -65,7 +67,8 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(payloads(bytes, 3), payloads(bytes, usize::MAX));
     for version in [Version::V1_0, Version::V1_2] {
         deliver(Bytes::copy_from_slice(bytes), Bytes::new(), version);
-        let (whole, split) = (frames(bytes, version, usize::MAX), frames(bytes, version, 3));
+        let whole = frames(bytes, version, usize::MAX);
+        let split = frames(bytes, version, 3);
         assert_eq!(whole.len(), split.len());
         for (frame, same) in whole.into_iter().zip(split) {
             assert!(frame.headers().eq(same.headers()) && frame.body == same.body);

@@ -248,8 +248,8 @@ fn next_dismissal(core: &Core) -> Option<Balance> {
 /// controller failure interrupted between the two steps.
 async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
     let Some((raft, gossip)) = core.raft().zip(core.gossip()) else { return Ok(()) };
-    let (membership, roster) =
-        (raft.server_metrics().borrow().membership_config.clone(), gossip.roster().borrow().clone());
+    let membership = raft.server_metrics().borrow().membership_config.clone();
+    let roster = gossip.roster().borrow().clone();
     let is_gone = |node: &NodeId| !roster.keys().any(|process| process.node == *node);
     let stopped = {
         let state = core.catalog.state();

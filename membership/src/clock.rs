@@ -60,7 +60,8 @@ pub(crate) fn system() -> u64 {
 pub(crate) fn system_origin() -> i64 {
     // The thread may be preempted between two readings, so the closest of a few pairs counts.
     let measure = |_| {
-        let (before, wall) = (now(), micros(since_epoch()));
+        let before = now();
+        let wall = micros(since_epoch());
         (now().micros_since(before), wall.cast_signed() - before.0.cast_signed())
     };
     (0..3).map(measure).min().map_or(0, |(_, origin)| origin)

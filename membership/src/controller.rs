@@ -140,7 +140,8 @@ fn names(core: &Core, processes: &[Process]) -> String {
 }
 
 fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Process>) -> View {
-    let (confirmed_dead, health) = (core.liveness.confirmed_dead(), core.health.latest());
+    let confirmed_dead = core.liveness.confirmed_dead();
+    let health = core.health.latest();
     // A verdict that cannot be committed now stays in the log, and would be committed when its nodes are back. It would
     // take them out of the in-sync sets although they have every message.
     let crashed = confirmed_dead.iter().filter(|it| core.catalog.state().is_registered(it)).map(|it| it.node).collect();

@@ -59,7 +59,8 @@ pub(crate) async fn discover(core: &Core) -> Discovery {
 
 fn has_enough(core: &Core) -> bool {
     let Some((gossip, _)) = core.gossip().zip(core.raft()) else { return false };
-    let (roster, expected) = (gossip.roster().borrow().clone(), core.config.expected_size);
+    let roster = gossip.roster().borrow().clone();
+    let expected = core.config.expected_size;
     // This includes the nodes that have lost their disks. They cannot vote, but need not be started either.
     let running: BTreeSet<_> = roster.keys().map(|process| process.node).collect();
     let mut known = core.voters();

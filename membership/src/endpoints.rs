@@ -37,7 +37,8 @@ pub struct Endpoint {
 /// lists the nodes that it has lost contact with, because clients forget the nodes that are not listed.
 pub(crate) fn of(core: &Core, listener: &str) -> Vec<Endpoint> {
     let Some(gossip) = core.gossip() else { return Vec::new() };
-    let (roster, live) = (gossip.roster().borrow().clone(), core.liveness.serving().borrow().clone());
+    let roster = gossip.roster().borrow().clone();
+    let live = core.liveness.serving().borrow().clone();
     let present = |node: &Node| roster.get(&node.process).filter(|_| live.contains(&node.process));
     let voters = core.voters();
     let state = core.catalog.state();

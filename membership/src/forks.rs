@@ -55,7 +55,8 @@ impl Core {
     /// Sends a request, and repeats it with this node's history if the receiver asks for that.
     pub(crate) async fn call(&self, to: NodeId, call: Call, body: Vec<u8>) -> Result<Payload, Status> {
         let mut client = self.peers.client(to).map_err(|error| Status::unavailable(error.to_string()))?;
-        let (header, has_lease) = (Some(self.peers.header(to)), *self.lease.borrow() > clock::now());
+        let header = Some(self.peers.header(to));
+        let has_lease = *self.lease.borrow() > clock::now();
         let mut payload = Payload { header, body: body.into(), nonce: self.nonce, has_lease, ..Payload::default() };
         // A vote begins a term, and an election should take one round trip.
         let mut has_history = call == Call::Vote;

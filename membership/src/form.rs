@@ -159,7 +159,8 @@ pub(crate) fn surviving_cluster(core: &Core, roster: &Roster) -> Option<String> 
         let peers = record.former_peers.iter().map(String::as_str);
         let missing: Vec<&str> = peers.filter(|peer| !names.contains(peer)).collect();
         (!missing.is_empty()).then(|| {
-            let (name, missing) = (&record.name, missing.join(" and "));
+            let name = &record.name;
+            let missing = missing.join(" and ");
             format!(
                 "the former cluster of {name} may still exist on {missing}: start {missing}. If that is impossible, \
                  delete cluster.json in the data directory of {name}, and restart that node"
@@ -354,8 +355,10 @@ mod tests {
     /// Two nodes that both want to form the cluster ask each other at the same time.
     #[tokio::test(start_paused = true)]
     async fn only_one_of_two_concurrent_candidates_wins() {
-        let (a, b) = (process(1), process(2));
-        let (mut of_a, mut of_b) = (Promise::default(), Promise::default());
+        let a = process(1);
+        let b = process(2);
+        let mut of_a = Promise::default();
+        let mut of_b = Promise::default();
         assert_eq!((of_a.give(a, a), of_b.give(b, b)), (Ok(()), Ok(())));
         assert_eq!(of_b.give(a, b), Ok(()));
         assert_eq!(of_a.give(b, a), Err(a));

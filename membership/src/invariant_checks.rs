@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn the_pause_grows_with_the_cost_of_a_check() {
         const COST: u64 = 2_000;
-        let (checks, before) = (InvariantChecks::new(true), clock::now().0);
+        let checks = InvariantChecks::new(true);
+        let before = clock::now().0;
         checks.run(|| {
             let end = thread_cpu_micros() + COST;
             while thread_cpu_micros() < end {}

@@ -460,7 +460,8 @@ impl Membership {
     /// Returns when this node is decommissioned and has no replicas left, or was removed while it was unreachable. The
     /// node must then stop.
     pub async fn dismissed(&self) {
-        let (mut applied, node) = (self.applied(), self.process().node);
+        let mut applied = self.applied();
+        let node = self.process().node;
         let emptied = async {
             while !self.state().balancing().is_dismissed(node) {
                 if applied.changed().await.is_err() {

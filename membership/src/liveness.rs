@@ -376,7 +376,9 @@ mod tests {
     #[test]
     fn a_suspect_stays_dead_until_gossip_agrees_or_hears_from_it() {
         let process = |node| Process { node: NodeId(node), incarnation: Incarnation(1), boot: Boot(1) };
-        let (liveness, dead, alive) = (Liveness::new(process(1)), process(2), process(3));
+        let liveness = Liveness::new(process(1));
+        let dead = process(2);
+        let alive = process(3);
         liveness.mark_dead(dead);
         liveness.mark_dead(alive);
         liveness.sweep(Duration::ZERO, &[(dead, 7), (alive, 7)].into());

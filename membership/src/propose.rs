@@ -88,14 +88,17 @@ pub(crate) struct BatchResponse {
 pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>) {
     let permits = Arc::new(Semaphore::new(MAX_BATCHES_IN_FLIGHT));
     // The number of the next command, and that of the first command of each batch in flight.
-    let (mut next, in_flight) = (0, Arc::new(Mutex::new(BTreeSet::new())));
+    let mut next = 0;
+    let in_flight = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut batch = Vec::new();
         if inbox.recv_many(&mut batch, MAX_BATCH).await == 0 {
             return;
         }
-        let (core, in_flight, first) = (core.clone(), in_flight.clone(), next);
+        let core = core.clone();
+        let in_flight = in_flight.clone();
+        let first = next;
         next += batch.len() as u64;
         let floor = {
             let mut in_flight = in_flight.lock();

@@ -98,7 +98,8 @@ impl Core {
         &self,
         write: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Denied> {
-        let (mut metrics, term) = (self.raft().ok_or(Denied::NotLeader)?.server_metrics(), self.leading());
+        let mut metrics = self.raft().ok_or(Denied::NotLeader)?.server_metrics();
+        let term = self.leading();
         let deposed = async {
             while term.is_some() && self.leading() == term && metrics.changed().await.is_ok() {}
             tokio::time::sleep(LATE_RESULT).await;

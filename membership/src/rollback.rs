@@ -148,7 +148,8 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
                 "this data directory is a copy of one that another running process uses ({why})"
             )));
         }
-        let (others, all) = (count_sharing(core, gossip, &history).await, cluster_size(core, gossip).await);
+        let others = count_sharing(core, gossip, &history).await;
+        let all = cluster_size(core, gossip).await;
         if !copied && others * 2 > all {
             break;
         }
@@ -221,7 +222,8 @@ pub(crate) async fn store_watermarks(core: &Core, gossip: &Gossip, before: &Wate
     if watermarks == *before {
         return watermarks;
     }
-    let (database, written) = (core.database.clone(), watermarks.clone());
+    let database = core.database.clone();
+    let written = watermarks.clone();
     // Not awaited, because the disk may stall. The next write supersedes this one.
     tokio::task::spawn_blocking(move || {
         if let Err(error) = watermarks::store(&database, &written) {

@@ -42,8 +42,8 @@ impl Core {
             return self.is_giving_way.load(Relaxed) || expired_for >= silence;
         }
         // The candidate may have noticed the leader's end slightly earlier.
-        let (mut changes, lease_end) =
-            (self.liveness.changes(), self.liveness.last_leader_contact() + timing.raft_lease);
+        let mut changes = self.liveness.changes();
+        let lease_end = self.liveness.last_leader_contact() + timing.raft_lease;
         let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
         let max_silence = if self.liveness.live_process(leader).is_some() { silence } else { timing.raft_lease };
         has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
@@ -94,7 +94,8 @@ pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> 
         }
     }
     let ask = |node: &NodeId| {
-        let (mut client, request) = (core.peers.client(*node).ok()?, core.request_to(*node));
+        let mut client = core.peers.client(*node).ok()?;
+        let request = core.request_to(*node);
         // Releases up to 0.4.0 know no pre-vote.
         Some(async move { client.pre_vote(request).await.map_or_else(|it| it.code() == Code::Unimplemented, |_| true) })
     };
@@ -142,7 +143,8 @@ pub(crate) async fn step_down(core: &Core) {
 /// Makes another voter the leader. Returns when it is, or the attempt has failed.
 pub(crate) async fn give_way(core: &Core, to: NodeId) {
     let (Some(raft), Ok(mut client)) = (core.raft(), core.peers.client(to)) else { return };
-    let (mut metrics, deadline) = (raft.metrics(), Instant::now() + ELECTION_TIMEOUT);
+    let mut metrics = raft.metrics();
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
     let has_log = metrics.wait_for(|metrics| {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
         matched.map(|id| id.index) >= metrics.last_log_index

@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn a_restored_disk_is_detected_by_its_state_at_startup() {
         let process = |boot| Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(boot) };
-        let (disk, start) = (process(1).member(), |boot, started, found| Start { boot: Boot(boot), started, found });
+        let disk = process(1).member();
+        let start = |boot, started, found| Start { boot: Boot(boot), started, found };
         let mut watermarks = Watermarks::default();
         assert!(!watermarks.is_rollback(disk, &[start(1, 10, 0)]), "no watermark");
         watermarks.note(Watermark { process: process(3), started: 30, sequence: 500 });

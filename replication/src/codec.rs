@@ -92,7 +92,8 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn session(&mut self) -> Result<Session, Malformed> {
-        let (process, (connection, kind)) = (self.process()?, Session::decode_connection(self.varint()?));
+        let process = self.process()?;
+        let (connection, kind) = Session::decode_connection(self.varint()?);
         Ok(Session { process, connection, channel: self.u16()?, opened: self.u32()?, kind })
     }
 

@@ -145,9 +145,12 @@ impl Compaction {
             return;
         }
         let Some(first) = live.first().map(|first| log.locate(Offset(first))) else { return };
-        let (first, applied) = (first.max(log.local_base().next()), queue_state.applied().index);
+        let first = first.max(log.local_base().next());
+        let applied = queue_state.applied().index;
         let fresh = first.max(self.scanned.end.next());
-        let (mut bytes, mut kept, mut candidate) = (0, 0, None);
+        let mut bytes = 0;
+        let mut kept = 0;
+        let mut candidate = None;
         for part in log.sections(fresh, applied, queue_state.next_offset()).take_while(|part| part.last <= limit) {
             bytes += part.bytes;
             kept += part.share(live);
@@ -318,7 +321,8 @@ impl ReplicaState {
             scanned = Scanned::default();
         }
         let messages: u64 = pass.live.iter_from(scanned.until.0).map(|range| range.end - range.start).sum();
-        let (messages, bytes) = (scanned.messages + messages, scanned.bytes + pass.left);
+        let messages = scanned.messages + messages;
+        let bytes = scanned.bytes + pass.left;
         self.compaction.scanned = Scanned { end: pass.last, until: pass.until, messages, bytes };
     }
 

@@ -144,7 +144,8 @@ impl ReplicaState {
         }
         if self.damaged.entries.is_empty() {
             // The timeout of an earlier repair must not count against this one.
-            (self.damaged.since, self.damaged.requested_at) = (None, None);
+            self.damaged.since = None;
+            self.damaged.requested_at = None;
         }
         self.damaged.add(index);
         true
@@ -289,8 +290,9 @@ impl ReplicaState {
             }
             Write::Truncate { from, aside }
         } else {
-            (self.log, self.queue_state, self.compaction) =
-                (Log::default(), QueueState::default(), Compaction::default());
+            self.log = Log::default();
+            self.queue_state = QueueState::default();
+            self.compaction = Compaction::default();
             self.disk.truncate(Index(0));
             let checkpoint = checkpoint::encode(self.queue, &self.log, &self.queue_state);
             Write::Install { checkpoint, aside: None }

@@ -25,8 +25,11 @@ impl Replica {
     /// Returns the first violated invariant.
     pub fn check_positions(&self) -> Result<(), Violation> {
         let state = &self.state;
-        let (log, queue) = (&state.log, &state.queue_state);
-        let (base, applied, last) = (log.base().index, queue.applied().index, log.last().index);
+        let log = &state.log;
+        let queue = &state.queue_state;
+        let base = log.base().index;
+        let applied = queue.applied().index;
+        let last = log.last().index;
         let archived = queue.archive().map_or(Index(0), |archive| archive.end);
         let is_archived = log.offload.through <= archived.min(applied) || mutation::on(Mutation::OffloadUncommitted);
         self.first_violation([
@@ -49,7 +52,8 @@ impl Replica {
 
     fn first_violation(&self, rules: impl IntoIterator<Item = Rule>) -> Result<(), Violation> {
         let Some((_, rule)) = rules.into_iter().find(|(holds, _)| !holds) else { return Ok(()) };
-        let (log, applied) = (&self.state.log, self.state.queue_state.applied().index);
+        let log = &self.state.log;
+        let applied = self.state.queue_state.applied().index;
         Err(Violation { rule, base: log.base().index, applied, last: log.last().index })
     }
 }

@@ -139,7 +139,8 @@ impl Log {
         (last, next_offset, time): (Position, Offset, u64),
         bytes: u64,
     ) -> Self {
-        let (applied_bytes, default) = (bytes, Self::default());
+        let applied_bytes = bytes;
+        let default = Self::default();
         Self {
             base,
             base_offset,
@@ -293,7 +294,8 @@ impl Log {
     pub(crate) fn last_common_index(&self, history: &[Position], last: Position) -> Index {
         let mut index = self.last.index.min(last.index);
         while index > Index(0) {
-            let (ours, theirs) = (epoch_start(&self.history, index), epoch_start(history, index));
+            let ours = epoch_start(&self.history, index);
+            let theirs = epoch_start(history, index);
             if ours.epoch == theirs.epoch {
                 return index;
             }
@@ -321,7 +323,8 @@ impl Log {
         let is_counted = self.is_included(entry.position.index);
         if entry.messages > 0 && !is_counted {
             // Use the entry's own time, because the log's may come from a truncated entry.
-            let (offset, index) = (entry.first_offset, entry.position.index);
+            let offset = entry.first_offset;
+            let index = entry.position.index;
             self.marks.push(Mark { offset, index, bytes: self.bytes, time: entry.time });
         }
         self.next_offset = self.next_offset.max(Offset(entry.offsets().end));
@@ -334,8 +337,10 @@ impl Log {
 
     /// Appends a placeholder for an entry of which only the position is known (§5.4).
     pub(crate) fn push_missing(&mut self, position: Position) {
-        let (first_offset, time) = (self.next_offset, self.last_time);
-        let (committed, records) = (Index(0), Vec::new());
+        let first_offset = self.next_offset;
+        let time = self.last_time;
+        let committed = Index(0);
+        let records = Vec::new();
         let entry = Entry { position, first_offset, time, messages: 0, expiring: false, committed, records };
         self.push(entry, Bytes::new());
         if let Some(pending) = self.pending.back_mut() {
@@ -513,7 +518,8 @@ impl Log {
     /// that was counted.
     pub(crate) fn shrink(&mut self, saved: &[(Index, u64)]) {
         let mut before = saved.iter().peekable();
-        let (mut less, mut counted) = (0, 0);
+        let mut less = 0;
+        let mut counted = 0;
         for mark in &mut self.marks.marks {
             let mut here = 0;
             while let Some((_, bytes)) = before.next_if(|(index, _)| *index < mark.index) {
@@ -575,7 +581,8 @@ pub(crate) fn counted_size(entry: &Entry, size: usize) -> u64 {
     if entry.is_merged() {
         return 0;
     }
-    let (mut positions, mut has_others) = (0, entry.messages > 0 || entry.records.is_empty());
+    let mut positions = 0;
+    let mut has_others = entry.messages > 0 || entry.records.is_empty();
     for record in &entry.records {
         match record {
             Record::Note(note @ (Note::Position { .. } | Note::Archive(_))) => positions += note.weight(),

@@ -66,7 +66,8 @@ impl Marks {
     /// A mark from the future is at least as old as the next one that is not, so it gets that time. The marks themselves
     /// keep their times, because it may be the wall clock that is wrong.
     pub(crate) fn dates(&self, nth: usize, wall: u64) -> impl Iterator<Item = u64> {
-        let (mut date, mut credible) = (0, nth);
+        let mut date = 0;
+        let mut credible = nth;
         self.marks.range(nth..).zip(nth..).map(move |(mark, nth)| {
             credible = credible.max(nth);
             while self.marks.get(credible).is_some_and(|mark| is_ahead(mark.time, wall)) {

@@ -241,7 +241,8 @@ impl Mirror {
             }
             Resolution::SetAside => {
                 out.push(Action::Conflict(theirs.index, Conflict::Forked));
-                (self.left_behind, self.is_objecting) = (true, false);
+                self.left_behind = true;
+                self.is_objecting = false;
             }
         }
         false
@@ -313,7 +314,8 @@ impl Mirror {
         rare::reached("mirror-installs-checkpoint");
         state.store_epoch(now, out);
         state.install(now, (bytes, checkpoint), aside, out);
-        (self.left_behind, self.is_objecting) = (false, false);
+        self.left_behind = false;
+        self.is_objecting = false;
         self.matched = base.index;
         self.reported = None;
         self.reply_due = true;

@@ -399,7 +399,8 @@ impl Notes {
             }
             Note::MaxTimestamp(time) => self.queue.max_timestamp = Some(*time),
             Note::Recipients(recipients) => {
-                (self.queue.recipients, self.queue.undelivered) = (Some(recipients.clone()), None);
+                self.queue.recipients = Some(recipients.clone());
+                self.queue.undelivered = None;
             }
             Note::Undelivered(offset) => self.queue.undelivered = Some(*offset),
             Note::Archive(next) => {

@@ -81,7 +81,8 @@ impl ProducerState {
         if producer.allows_gaps {
             return (producer.sequence, producer.sequence);
         }
-        let (last, sequence) = (self.last_sequence().unwrap_or(0), producer.sequence % WRAP);
+        let last = self.last_sequence().unwrap_or(0);
+        let sequence = producer.sequence % WRAP;
         let first = sequence + (last + WRAP / 2).saturating_sub(sequence) / WRAP * WRAP;
         (first, first + (span - 1))
     }
@@ -153,8 +154,11 @@ impl ProducerState {
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (epoch, active_at, ended) = (from.varint()?, from.varint()?, from.optional()?);
-        let (number, first) = (from.optional()?, from.optional()?.map(Offset));
+        let epoch = from.varint()?;
+        let active_at = from.varint()?;
+        let ended = from.optional()?;
+        let number = from.optional()?;
+        let first = from.optional()?.map(Offset);
         let recent = (0..from.count(3)?).map(|_| {
             let first = from.varint()?;
             let last = first.checked_add(from.varint()?).ok_or(Malformed("range overflows"))?;
@@ -230,7 +234,8 @@ impl Producers {
                 self.states.entry(Bytes::copy_from_slice(name)).or_default()
             }
         };
-        let (was_open, since) = (state.open.is_some(), state.open_since());
+        let was_open = state.open.is_some();
+        let since = state.open_since();
         let result = change(state);
         self.open = self.open + usize::from(state.open.is_some()) - usize::from(was_open);
         if since != state.open_since() {

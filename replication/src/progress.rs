@@ -164,7 +164,8 @@ impl Progress {
     }
 
     pub(crate) fn is_quiet(&self, state: &ReplicaState) -> bool {
-        let (last, commit) = (state.log.last().index, state.queue_state.applied().index);
+        let last = state.log.last().index;
+        let commit = state.queue_state.applied().index;
         if self.linked && self.is_suspended(state) {
             // The mirror waits for an operator, or for old messages to be consumed. Neither needs ticks.
             return true;
@@ -374,7 +375,8 @@ impl Progress {
         self.sent_commit = state.queue_state.applied().index;
         let unclean = state.log.last_unclean();
         let version = self.version(state);
-        let (commit, proven) = (self.sent_commit, Some(state.is_proven));
+        let commit = self.sent_commit;
+        let proven = Some(state.is_proven);
         let message = MirrorMessage::Append { epoch: state.known, version, prev, commit, unclean, proven, entries };
         out.push(Action::Send { to: self.node, message });
     }
@@ -403,7 +405,8 @@ impl Progress {
         self.kept_until = now.plus_micros(state.settings.catch_up_timeout);
         self.complete_at = checkpoint::rebuild_end(&state.log, &state.queue_state).index;
         let checkpoint = checkpoint::encode_base(state.queue, state.known, &state.log, &state.queue_state);
-        let (unclean, common) = (state.log.last_unclean(), self.common);
+        let unclean = state.log.last_unclean();
+        let common = self.common;
         // Set if the mirror asked for it, or if its entries after `common` may have been confirmed.
         let reset = (self.left_behind || unclean.index > common).then_some(UncleanReset { unclean, common });
         let message = MirrorMessage::Install { epoch: state.known, version: self.version(state), checkpoint, reset };

@@ -32,7 +32,8 @@ impl Recipients {
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (generation, is_unordered) = (from.u32()?, from.u8()? != 0);
+        let generation = from.u32()?;
+        let is_unordered = from.u8()? != 0;
         let processes = (0..from.count(24)?).map(|_| from.process()).collect::<Result<_, _>>()?;
         Ok(Self { generation, processes, is_unordered })
     }
@@ -70,7 +71,8 @@ impl Recorder {
     /// Adopts the catalog's generation. A new generation invalidates all earlier notes.
     pub fn set_generation(&mut self, generation: u32) {
         if std::mem::replace(&mut self.current.generation, generation) != generation {
-            (self.is_noted, self.widened_at) = (false, Index(0));
+            self.is_noted = false;
+            self.widened_at = Index(0);
             self.change = (!self.current.processes.is_empty()).then_some(Change::Widened);
         }
     }

@@ -69,7 +69,9 @@ impl Recovery {
     /// The recovery of a queue that has no data on this node.
     #[must_use]
     pub fn empty(queue: QueueId) -> Self {
-        let (log, queue_state, damaged) = (Log::default(), QueueState::default(), Damaged::default());
+        let log = Log::default();
+        let queue_state = QueueState::default();
+        let damaged = Damaged::default();
         Self { queue, epoch: Epoch(0), log, queue_state, damaged, received: None, unsynced: false, unread: 0 }
     }
 
@@ -145,7 +147,8 @@ impl Recovery {
         if self.damaged.is_lost() {
             return Ok(());
         }
-        let (queue, after) = (self.queue, self.log.last());
+        let queue = self.queue;
+        let after = self.log.last();
         let applied = index <= self.queue_state.applied().index;
         let expected = Index(after.index.0 + self.unread + 1);
         // Only a rebuild receives merged entries that follow the checkpoint.

@@ -337,7 +337,8 @@ impl ReplicaState {
 
     /// The last entry that a checkpoint may release if no message is live and none follows that entry.
     fn settled_end(&self) -> Option<Index> {
-        let (applied, limit) = (self.queue_state.applied().index, self.archive_limit());
+        let applied = self.queue_state.applied().index;
+        let limit = self.archive_limit();
         let is_final = applied <= limit || self.queue_state.archive().is_some_and(|archive| archive.changed <= limit);
         (self.queue_state.live().is_empty() && is_final).then_some(applied.min(limit))
     }
@@ -392,7 +393,8 @@ impl ReplicaState {
         let applied = self.queue_state.applied().index;
         self.log.grown_bytes = 0;
         self.log.grown_entries = 0;
-        let (next, archived) = (self.queue_state.next_offset(), self.archive_limit());
+        let next = self.queue_state.next_offset();
+        let archived = self.archive_limit();
         let mut released = match self.settled_end() {
             Some(end) if end <= release_limit => self.log.release_to(end, next),
             _ => {
@@ -404,7 +406,8 @@ impl ReplicaState {
         released = released.filter(|base| *base > self.log.offload.through);
         // The checkpoint holds the committed note, and the store drops the entries in the same write.
         if let Some(offloaded) = self.offload_due(release_limit) {
-            (self.log.offload.through, released) = (offloaded, Some(offloaded));
+            self.log.offload.through = offloaded;
+            released = Some(offloaded);
         }
         self.damaged.release(self.log.local_base());
         self.write_checkpoint(now, released.unwrap_or_default(), out);

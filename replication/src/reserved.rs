@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_floor_is_the_lowest_number_of_the_site() {
-        let (a, b) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
+        let a = Bytes::from_static(b"a");
+        let b = Bytes::from_static(b"b");
         let mut reserved = Reserved::default();
         assert!(reserved.insert(10, &a, 100) && reserved.insert(5, &a, 101) && reserved.insert(7, &b, 102));
         assert!(!reserved.insert(5, &b, 103));

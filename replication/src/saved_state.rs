@@ -132,7 +132,8 @@ mod tests {
     use crate::types::{Boot, Incarnation, Index, NodeId, Process, Session};
 
     fn apply(state: &mut QueueState, messages: u32, records: Vec<Record>) {
-        let (position, first_offset) = (Position::default(), state.next_offset());
+        let position = Position::default();
+        let first_offset = state.next_offset();
         let entry =
             Entry { position, first_offset, time: 100, messages, expiring: false, committed: Index(0), records };
         state.apply(&entry, None);
@@ -157,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_copy_gets_exactly_the_state_of_its_original() {
-        let (original, mut copy) = (original(), QueueState::default());
+        let original = original();
+        let mut copy = QueueState::default();
         let outdated = vec![
             Record::Return { offsets: vec![(Offset(4), 1)] },
             Record::Note(Note::Paused(vec![(1, 9), (4, 9)])),

@@ -39,7 +39,8 @@ impl StreamState {
     pub fn of(state: &QueueState) -> Self {
         let mut notes = Vec::new();
         if let Some(all) = state.notes() {
-            let (producers, positions) = (all.producers().iter(), all.positions().iter());
+            let producers = all.producers().iter();
+            let positions = all.positions().iter();
             notes.extend(producers.map(|(name, it)| Note::Producer { name: name.clone(), state: Some(it.clone()) }));
             notes.extend(positions.map(|(name, it)| Note::Position { name: name.clone(), position: Some(it.clone()) }));
         }
@@ -48,7 +49,8 @@ impl StreamState {
 
     /// Records that the oldest batch begins at `batch`, before the first of the `live` offsets.
     pub fn set_deleted(&mut self, batch: Offset, live: &RangeSet) {
-        (self.deleted, self.live) = (batch.0..live.first().unwrap_or(batch.0), live.len());
+        self.deleted = batch.0..live.first().unwrap_or(batch.0);
+        self.live = live.len();
     }
 
     /// Whether it has neither producers nor positions, nor deleted offsets.
@@ -72,8 +74,10 @@ impl StreamState {
     /// Splits it into at least one part, each small enough for a request between nodes.
     #[must_use]
     pub fn split(mut self) -> Vec<Self> {
-        let (notes, mut bytes) = (std::mem::take(&mut self.notes), 0);
-        let (mut parts, mut part) = (Vec::new(), self.clone());
+        let notes = std::mem::take(&mut self.notes);
+        let mut bytes = 0;
+        let mut parts = Vec::new();
+        let mut part = self.clone();
         for note in notes {
             if bytes >= PART_BYTES {
                 parts.push(std::mem::replace(&mut part, self.clone()));
@@ -100,7 +104,9 @@ impl StreamState {
     /// The bytes are truncated or invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let from = &mut Reader::new(bytes);
-        let (next, deleted, live) = (from.varint()?, from.varint()?..from.varint()?, from.varint()?);
+        let next = from.varint()?;
+        let deleted = from.varint()?..from.varint()?;
+        let live = from.varint()?;
         // A log must be able to continue after the next offset.
         if next >= u64::MAX / 2 || deleted.start > deleted.end || deleted.end > next {
             return Err(Malformed("invalid offsets of a stream"));
@@ -116,7 +122,8 @@ impl StreamState {
     /// [`Self::next`]. There are none if it has later messages, which makes this state outdated.
     #[must_use]
     pub fn replace(self, leader: &Replica) -> Vec<Proposal> {
-        let (none, producers) = (Notes::default(), leader.newest_producers());
+        let none = Notes::default();
+        let producers = leader.newest_producers();
         let Some(producers) = producers.filter(|_| leader.next_offset() <= self.next) else { return Vec::new() };
         let positions = leader.queue_state().notes().unwrap_or(&none).positions();
         let mut extra_producers: BTreeSet<&Bytes> = producers.iter().map(|(name, _)| name).collect();

@@ -193,7 +193,8 @@ def publishing(broker):
     sender = client.sender(address)
     yield "full queue", [sender.publish(message(b"")) for _ in range(2)]
     yield "unroutable", client.sender("/exchanges/amq.direct/nowhere").publish(message(b""))
-    anonymous, address = client.sender(None), declare(client, "anonymous")
+    anonymous = client.sender(None)
+    address = declare(client, "anonymous")
     for to in (address, "/queues/missing", "/exchanges/missing/k", "/exchanges/amq.direct/nowhere", "/bad", None):
         yield f"to {to}", anonymous.publish(message(b"1", properties={"to": to}))
     anonymous.send(message(b"2", properties={"to": address}), settled=True)
@@ -241,7 +242,8 @@ def bare_message(broker):
 
 @case
 def conversions(broker):
-    client, channel = broker.connect(), broker.channel()
+    client = broker.connect()
+    channel = broker.channel()
     address = declare(client, "converted", "classic")
     client.sender(address).publish(message(b"data", **FULL | {"annotations": {"x-opt-own": long(7)}}), message(value="text", header={"durable": False}))
     for label in ("data to 0-9-1", "value to 0-9-1"):
@@ -255,7 +257,8 @@ def conversions(broker):
 
 @case
 def conversions_of_unusual_values(broker):
-    client, channel = broker.connect(), broker.channel()
+    client = broker.connect()
+    channel = broker.channel()
     address = declare(client, "unusual", "classic")
     for label, properties in {
         "not UTF-8": {"headers": {"a": b"\xff", "x-a": b"\xff"}},
@@ -289,7 +292,8 @@ def sections_in_another_order(broker):
 @case
 def pipelining(broker):
     client = broker.connect()
-    sender, address = client.sender("/exchanges/amq.direct/piped"), "/queues/piped"
+    sender = client.sender("/exchanges/amq.direct/piped")
+    address = "/queues/piped"
     client.request("GET", address)
     sender.publish(*[message(b"")] * 2)
     binding = {"source": "amq.direct", "destination_queue": "piped", "binding_key": "piped", "arguments": {}}
@@ -318,7 +322,8 @@ def pipelining(broker):
 def deleted_targets(broker):
     client = broker.connect()
     client.request("PUT", "/exchanges/doomed", {})
-    to_exchange, to_queue = client.sender("/exchanges/doomed"), client.sender(declare(client, "doomed"))
+    to_exchange = client.sender("/exchanges/doomed")
+    to_queue = client.sender(declare(client, "doomed"))
     to_queue.publish(message(b""))
     client.request("DELETE", "/queues/doomed")
     yield "queue", attempt(to_queue.closed)
@@ -328,10 +333,12 @@ def deleted_targets(broker):
 
 @case
 def delivery_counts(broker):
-    client, channel = broker.connect(), broker.channel()
+    client = broker.connect()
+    channel = broker.channel()
     dead = client.receiver(declare(client, "counted-dead"))
     address = declare(client, "counted", dead_letter_exchange="", dead_letter_routing_key="counted-dead")
-    receiver, sender = client.receiver(address), client.sender(address)
+    receiver = client.receiver(address)
+    sender = client.sender(address)
     counts = lambda it: [bool(it.header.first_acquirer), it.header.delivery_count or 0, it.annotations.get("x-delivery-count")]
     for label, publish in {"1.0": lambda: sender.publish(message(b"")), "0-9-1": lambda: channel.basic_publish("", "counted", b"")}.items():
         publish()
@@ -429,12 +436,14 @@ def credit(broker):
 
 @case
 def frames_and_windows(broker):
-    client, payload = broker.connect(), message(bytes(range(256)) * 1200)
+    client = broker.connect()
+    payload = message(bytes(range(256)) * 1200)
     address = declare(client, "frames", "classic")
     yield "publish in frames", client.sender(address).publish(payload, payload, part=70_001)
     narrow = broker.connect(max_frame=512, window=3)
     receiver = narrow.receiver(address, 1)
-    narrow.frames[:0], narrow.window = [narrow.receive("transfer", receiver.handle) for _ in range(3)], 10_000
+    narrow.frames[:0] = [narrow.receive("transfer", receiver.handle) for _ in range(3)]
+    narrow.window = 10_000
     narrow.flow()
     received = receiver.receive()
     yield "deliver in frames", [received.bare == payload, max(it.size for it in received.transfers)]
@@ -443,7 +452,8 @@ def frames_and_windows(broker):
 
 @case
 def dynamic_queues(broker):
-    client, other = broker.connect(), broker.connect()
+    client = broker.connect()
+    other = broker.connect()
     temporary = {"dynamic": True, "expiry": Symbol("link-detach"), "capabilities": symbols("temporary-queue")}
     receiver = client.receiver(None, 1, **temporary)
     address = receiver.attach.source.address
@@ -458,12 +468,15 @@ def dynamic_queues(broker):
 
 @case
 def direct_reply_to(broker):
-    client, responder, channel = broker.connect(), broker.connect(), broker.channel()
+    client = broker.connect()
+    responder = broker.connect()
+    channel = broker.channel()
     volatile = {"dynamic": True, "expiry": Symbol("link-detach"), "capabilities": symbols("rabbitmq:volatile-queue")}
     receiver = client.receiver(None, attach=SETTLED, **volatile)
     receiver.grant(2, echo=True)
     client.receive("flow", receiver.handle)
-    address, reply = receiver.attach.source.address, message(value="reply", properties={"correlation_id": ulong(1)})
+    address = receiver.attach.source.address
+    reply = message(value="reply", properties={"correlation_id": ulong(1)})
     yield "address", [address.startswith("/queues/amq.rabbitmq.reply-to."), responder.request("GET", address)[0]]
     yield "from 1.0", [responder.sender(None).publish(message(value="reply", properties={"to": address})), receiver.receive().value]
     channel.basic_publish("", address.removeprefix("/queues/").replace("%2F", "/").replace("%2B", "+").replace("%3D", "="), b"1")
@@ -492,7 +505,8 @@ def stream_offsets(broker):
         sender.publish(message(b"%d" % number, annotations={"x-stream-filter-value": "red" if number == 1 else "blue"} if number else None))
     for label, offset in [("first", Symbol("first")), ("next", "next"), ("last", "last"), ("2", ulong(2)), ("time", timestamp(1000)), ("age", "1h")]:
         yield label, read(client, address, offset)[1]
-    name, unfiltered = "rabbitmq:stream-filter", "rabbitmq:stream-match-unfiltered"
+    name = "rabbitmq:stream-filter"
+    unfiltered = "rabbitmq:stream-match-unfiltered"
     yield "filter value", read(client, address, **{name: (name, ["red"])})
     yield "match unfiltered", read(client, address, **{name: (name, "red"), unfiltered: (unfiltered, True)})
     yield "invalid", attempt(lambda: read(broker.connect(), address, "never"))
@@ -506,7 +520,9 @@ def filter_expressions(broker):
         message(b"%d" % number, header={"priority": ubyte(number)}, properties={"subject": subject, "message_id": ulong(number)},
                 application={"size": uint(number), "even": number % 2 == 0})
         for number, subject in enumerate(["order.new", "order.paid", "refund.new", "&x"])))
-    properties, application, sql = "amqp:properties-filter", "amqp:application-properties-filter", "amqp:sql-filter"
+    properties = "amqp:properties-filter"
+    application = "amqp:application-properties-filter"
+    sql = "amqp:sql-filter"
     for label, filters in {
         "subject": {"f": (properties, symbolic({"subject": "order.paid"}))},
         "prefix": {"f": (0x173, symbolic({"subject": "&p:order"}))},

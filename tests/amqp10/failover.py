@@ -58,7 +58,9 @@ def address(client, leader, survivor):
 def main(clients):
     commands = {client: command(client) for client in clients}
     with Cluster('web-amqp.listen="127.0.0.1:0"') as cluster, contextlib.ExitStack() as stack:
-        (leader, *survivors), broker, processes = cluster.nodes, Broker.of(cluster), {}
+        (leader, *survivors) = cluster.nodes
+        broker = Broker.of(cluster)
+        processes = {}
         stack.callback(broker.close)
         for client in clients:
             arguments = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}

@@ -10,7 +10,8 @@ from tests.amqp10.wire import Client, Symbol, message
 from tests.support.artemis import artemis
 from tests.support.cluster import Cluster, eventually, in_sync
 
-HERE, BATCH = "amqp://", 100
+HERE = "amqp://"
+BATCH = 100
 
 
 def numbered(number):
@@ -52,8 +53,11 @@ class WithAnyBroker:
         self.assertEqual(set(sender.publish(*map(numbered, numbers))), {"accepted"})
 
     def test_a_round_trip_loses_and_changes_nothing_when_the_shovels_node_is_killed(self):
-        source, target, middle = self.far_queue("orders"), self.far_queue("copies"), self.queue("middle")
-        sender, receiver = self.far.sender("/queues/orders"), self.far.receiver("/queues/copies", 1 << 20)
+        source = self.far_queue("orders")
+        target = self.far_queue("copies")
+        middle = self.queue("middle")
+        sender = self.far.sender("/queues/orders")
+        receiver = self.far.receiver("/queues/copies", 1 << 20)
         self.shovel("in", end("src", self.uri, source), end("dest", HERE, middle), {"src-prefetch-count": 10})
         self.shovel("out", end("src", HERE, middle), end("dest", self.uri, target), {"src-prefetch-count": 10})
         victim = self.cluster.named(eventually("in sync", in_sync(self.cluster.nodes[0], "middle", 3))["leader"])
@@ -155,8 +159,11 @@ class WithWarren(WithAnyBroker, unittest.TestCase):
         self.remote.add_user("far", ".*")
         self.broker.add_user("owner", "^(amq.default|own)$")
         self.broker.http("PUT", "/api/users/owner", {"password": "owner", "tags": "policymaker"})
-        uri, own, secret = self.uri.replace("guest", "far"), self.queue("own"), self.queue("secret")
-        source, target = end("src", uri, self.far_queue("untrusted")), end("dest", HERE, own)
+        uri = self.uri.replace("guest", "far")
+        own = self.queue("own")
+        secret = self.queue("secret")
+        source = end("src", uri, self.far_queue("untrusted"))
+        target = end("dest", HERE, own)
 
         def define(value):
             try:

@@ -69,7 +69,8 @@ class Copies(unittest.TestCase):
     def test_bare_messages_subscriptions_and_delivery_times_are_copied(self):
         backup = self.enterContext(tempfile.TemporaryDirectory())
         with Cluster(LONG_LEASE, nodes=1, name="active") as active, Cluster(LONG_LEASE, nodes=1, name="standby") as standby:
-            (source,), (copy,) = active.nodes, standby.nodes
+            (source,) = active.nodes
+            (copy,) = standby.nodes
             copy.warren("standby", "follow", source.http)
             self.fill(self.connect(active))
             source.warren("backup", backup)

@@ -52,7 +52,8 @@ class Jms(ActiveMq, unittest.TestCase):
 
     def receiving(self, name):
         """A transaction that has accepted the only message of a new queue, and that queue's receiver."""
-        receiver, transaction = self.client.receiver(filled(self.client, name, 1)), Transaction(self.client)
+        receiver = self.client.receiver(filled(self.client, name, 1))
+        transaction = Transaction(self.client)
         transaction.accept(take(receiver, 1)[0])
         return transaction, receiver
 
@@ -78,7 +79,8 @@ class Jms(ActiveMq, unittest.TestCase):
             self.assertEqual((self.contents(target), self.contents(f"/queues/{name}")), ([], [0]), name)
 
     def test_later_outcomes_leave_a_transaction_alone_and_its_coordinator_rolls_it_back(self):
-        receiver, transaction = self.client.receiver(filled(self.client, "mixed", 2)), Transaction(self.client)
+        receiver = self.client.receiver(filled(self.client, "mixed", 2))
+        transaction = Transaction(self.client)
         first, second = take(receiver, 2)
         transaction.accept(first)
         self.client.settle("accepted", second.id)
@@ -96,7 +98,8 @@ class Jms(ActiveMq, unittest.TestCase):
             self.assertEqual(again.annotations["x-delivery-count"], 1)
 
     def test_a_commit_waits_for_the_declaration_of_a_queue(self):
-        transaction, sender = Transaction(self.client), self.client.sender(None)
+        transaction = Transaction(self.client)
+        sender = self.client.sender(None)
         for body in (b"1", b"2"):
             transaction.send(sender, message(body, annotations={"x-opt-jms-dest": long(0)}, properties={"to": "new"}))
         self.assertEqual((transaction.discharge(), self.contents("/queues/new")), ("accepted", [1, 2]))

@@ -53,7 +53,8 @@ class Server(unittest.TestCase):
         address = declare(self.client, "repeated")
         self.broker.add_user("repeated", ".*")
         client = self.broker.connect(user="repeated", password="repeated")
-        lost, kept = [client.sender(address), client.receiver(address)], client.sender("/exchanges/amq.fanout/")
+        lost = [client.sender(address), client.receiver(address)]
+        kept = client.sender("/exchanges/amq.fanout/")
         self.broker.add_user("repeated", "^amq.fanout$")
         self.assertEqual(client.request("PUT", "/auth/tokens", b"repeated")[0], 204)
         self.assertEqual(kept.publish(message(b"")), ["released"])
@@ -106,11 +107,13 @@ class Server(unittest.TestCase):
             for node in self.cluster.nodes:
                 address = declare(self.client, f"echo-{kind}-{node.port}", kind)
                 client = self.broker.connect(node.port)
-                receiver, sender = client.receiver(address, count), client.sender(address)
+                receiver = client.receiver(address, count)
+                sender = client.sender(address)
                 sent = [sender.send(message(b"")) for _ in range(count)]
                 while client.received < count:
                     client.read_frame()
-                accepted, undelivered = set(), iter(sent)
+                accepted = set()
+                undelivered = iter(sent)
                 for frame in client.frames:
                     if frame.kind == "disposition":
                         accepted.update(range(frame.first, (frame.last or frame.first) + 1))
@@ -128,7 +131,8 @@ class Server(unittest.TestCase):
         address = declare(self.client, "partitioned", partitions=long(3))
         eventually("partitioned", lambda: len(self.broker.http("GET", "/api/queues/%2F/partitioned")["partitions"]) == 3)
         self.client.sender(address).publish(*(message(b"%d" % number, application={"tenant": number % 6}) for number in range(12)))
-        receiver, received = self.client.receiver(address), []
+        receiver = self.client.receiver(address)
+        received = []
         received += take(receiver, 1)
         receiver.grant(0, echo=True)
         self.assertEqual(self.client.receive("flow", receiver.handle).count, 1)
@@ -208,10 +212,12 @@ class Faults(unittest.TestCase):
 
     def test_annotations_survive_a_failover_and_a_stalled_queue_stops_only_its_link(self):
         cluster = self.enterContext(Cluster())
-        broker, (doomed, survivor, _) = Broker.of(cluster), cluster.nodes
+        broker = Broker.of(cluster)
+        (doomed, survivor, _) = cluster.nodes
         self.addCleanup(broker.close)
         broker.http("PUT", "/api/policies/%2F/single", {"pattern": "^stalled$", "definition": {"ha-mode": "nodes", "ha-params": [doomed.name]}})
-        local, client = broker.connect(doomed.port), broker.connect(survivor.port)
+        local = broker.connect(doomed.port)
+        client = broker.connect(survivor.port)
         annotated = filled(local, "annotated", 1, queue_leader_locator="client-local")
         address = declare(local, "stalled", "classic")
         stalled = {size: client.sender(address) for size in (100_000, 1_000_000)}
@@ -221,7 +227,8 @@ class Faults(unittest.TestCase):
             client.settle("modified", take(receiver, 1)[0].id, failed=True, annotations=symbolic(annotations))
         later = filled(local, "later", 3, queue_leader_locator="client-local")
         eventually("in sync", in_sync(doomed, "later", 3))
-        postponing, tomorrow = client.receiver(later), symbolic({"x-opt-delivery-time": timestamp(int(time.time() + 86_400) * 1000)})
+        postponing = client.receiver(later)
+        tomorrow = symbolic({"x-opt-delivery-time": timestamp(int(time.time() + 86_400) * 1000)})
         for failed in (False, True):
             client.settle("modified", take(postponing, 1)[0].id, failed=failed, annotations=tomorrow)
         postponing.detach()

@@ -7,7 +7,8 @@ import types
 from collections import namedtuple
 
 TIMEOUT = 60
-SASL_HEADER, AMQP_HEADER = b"AMQP\3\1\0\0", b"AMQP\0\1\0\0"
+SASL_HEADER = b"AMQP\3\1\0\0"
+AMQP_HEADER = b"AMQP\0\1\0\0"
 
 Described = namedtuple("Described", "descriptor value")
 
@@ -60,7 +61,8 @@ def encode(value):
 
 class Reader:
     def __init__(self, data):
-        self.data, self.position = data, 0
+        self.data = data
+        self.position = 0
 
     def unpack(self, layout):
         (value,) = struct.unpack_from(">" + layout, self.data, self.position)
@@ -153,7 +155,9 @@ class Message(dict):
 
     def __init__(self, transfers):
         reader = Reader(b"".join(transfer.payload for transfer in transfers))
-        self.transfers, self.id, self.bare = transfers, transfers[0].id, None
+        self.transfers = transfers
+        self.id = transfers[0].id
+        self.bare = None
         while (start := reader.position) < len(reader.data):
             section = reader.value()
             self.bare = self.bare or (reader.data[start:] if section.descriptor >= 0x73 else None)
@@ -175,7 +179,9 @@ class Client:
 
     def __init__(self, port, user="guest", password=None, window=1 << 20, transport=None, mechanism="PLAIN", **options):
         self.socket = transport or socket.create_connection(("127.0.0.1", port), TIMEOUT)
-        self.frames, self.links, self.window = [], [], window
+        self.frames = []
+        self.links = []
+        self.window = window
         self.received = self.sent = self.deliveries = self.heartbeats = 0
         self.socket.sendall(SASL_HEADER)
         assert self.read(8) == SASL_HEADER
@@ -214,7 +220,8 @@ class Client:
             self.heartbeats += 1
             return
         frame = Fields(reader.value())
-        frame.payload, frame.size = reader.data[reader.position:], size
+        frame.payload = reader.data[reader.position:]
+        frame.size = size
         self.received += frame.kind == "transfer"
         self.frames.append(frame)
 
@@ -254,7 +261,8 @@ class Client:
     @contextlib.contextmanager
     def pipelined(self):
         """Sends the frames of the block in one write. The block must not wait for the broker."""
-        connected, frames = self.socket, []
+        connected = self.socket
+        frames = []
         self.socket = types.SimpleNamespace(sendall=frames.append)
         try:
             yield
@@ -286,7 +294,9 @@ class Client:
 
 class Link:
     def __init__(self, client, wait=True, **attach):
-        self.client, self.handle, self.count = client, len(client.links), 0
+        self.client = client
+        self.handle = len(client.links)
+        self.count = 0
         client.links.append(self)
         client.send("attach", handle=self.handle, **{"name": f"link-{self.handle}"} | attach)
         if wait:
@@ -321,7 +331,8 @@ class Sender(Link):
         """Sends a message in frames with `part` bytes, and returns its delivery ID."""
         while self.limit <= self.count:
             self.await_credit()
-        number, self.count = self.client.deliveries, self.count + 1
+        number = self.client.deliveries
+        self.count = self.count + 1
         self.client.deliveries += 1
         for start in range(0, max(len(payload), 1), part):
             first = {"id": number, "tag": b"%d" % number, "format": 0} if start == 0 else {}
@@ -357,5 +368,6 @@ class Receiver(Link):
         self.grant(credit, drain=True)
         self.client.receive("flow", self.handle, lambda flow: flow.count == limit)
         count = sum(frame.kind == "transfer" and frame.handle == self.handle and not frame.more for frame in self.client.frames)
-        messages, self.count = [self.receive() for _ in range(count)], limit
+        messages = [self.receive() for _ in range(count)]
+        self.count = limit
         return messages

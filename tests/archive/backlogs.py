@@ -8,10 +8,12 @@ from collections.abc import Iterable
 from tests.support.amqp import take
 from tests.support.cluster import TIMEOUT, Cluster, Node, NotYet, eventually
 
-COUNT, SIZE = 100, 10_000
+COUNT = 100
+SIZE = 10_000
 ALL = list(range(COUNT))
 # A backlog consists of about ten objects, of which one or two stay local.
-OBJECT_SIZE, LOCAL_BYTES = "100KB", 150_000
+OBJECT_SIZE = "100KB"
+LOCAL_BYTES = 150_000
 STREAM = {"x-queue-type": "stream"}
 # The seconds between polls that are expensive for the nodes or the S3 server.
 POLL_INTERVAL = 0.2

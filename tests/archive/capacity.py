@@ -18,7 +18,8 @@ from tests.archive.s3 import S3
 from tests.support.cluster import LONG_LEASE, TIMEOUT, Cluster, Node, eventually, in_sync, skipped
 from tests.support.disks import has_mount_namespaces, on_small_disks
 
-PREFIX, QUEUE = "backlog", "backlog-0"
+PREFIX = "backlog"
+QUEUE = "backlog-0"
 MAX_FIRST_DELIVERY_SECONDS = 5
 
 
@@ -45,7 +46,8 @@ def time_first_delivery(client: Node, size: int) -> float:
 
 
 def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Namespace) -> None:
-    began, peaks = time.monotonic(), []
+    began = time.monotonic()
+    peaks = []
 
     def report(step: str) -> None:
         peaks.extend(memory := [peak_mib(node) for node in cluster.nodes])
@@ -59,7 +61,8 @@ def run(cluster: Cluster, disks: dict[Node, pathlib.Path], options: argparse.Nam
         cluster.run(node)
         backlogs.await_redundant(node, 5 * TIMEOUT)
 
-    local_bytes, count = options.disk_mb * MB // 10, options.backlog_mb * MB // options.size
+    local_bytes = options.disk_mb * MB // 10
+    count = options.backlog_mb * MB // options.size
     backlogs.set_policy(cluster.nodes[0], PREFIX, local_bytes)
     cluster.nodes[0].declare(QUEUE, ranked.ARGUMENTS if options.ranked else None)
     leader = cluster.leader_of(QUEUE)

@@ -12,7 +12,8 @@ from tests.support.cluster import TIMEOUT, Node
 
 ARGUMENTS = {"x-message-ttl": 86_400_000, "x-max-priority": 9, "x-message-groups": True}
 # The groups take turns, and the first of them have a high priority.
-GROUPS, URGENT_GROUPS = 2_000, 500
+GROUPS = 2_000
+URGENT_GROUPS = 500
 PREFETCH = 100
 
 

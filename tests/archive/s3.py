@@ -30,8 +30,11 @@ from tests.support.processes import running
 
 HERE = pathlib.Path(__file__).parent
 IS_SEAWEEDFS = {"moto": False, "seaweedfs": True}[os.environ.get("S3_SERVER", "moto")]
-BUCKET, PREFIX, REGION = "archive", "warren", "us-east-1"
-ACCESS_KEY, SECRET_KEY = "WARRENTESTACCESSKEY", "secret-key-of-the-test-bucket"
+BUCKET = "archive"
+PREFIX = "warren"
+REGION = "us-east-1"
+ACCESS_KEY = "WARRENTESTACCESSKEY"
+SECRET_KEY = "secret-key-of-the-test-bucket"
 REQUEST_LINE = re.compile(rb"((?:GET|HEAD|PUT|POST|DELETE) /\S*) HTTP/1\.1\r\n")
 
 
@@ -66,7 +69,8 @@ class S3:
             self.credentials = self.directory / "credentials"
             self.write_credentials(SECRET_KEY)
             self.ports = distinct_ports()
-            self.port, self.tls_port = next(self.ports), next(self.ports)
+            self.port = next(self.ports)
+            self.tls_port = next(self.ports)
             self.endpoint = f"http://{self.host}:{self.port}"
             self.authority = Authority(self.directory) if self.tls else None
             identity = self.authority.sign("server", "/CN=localhost") if self.authority else None

@@ -104,7 +104,8 @@ class Objects(unittest.TestCase):
 class FullDisk(unittest.TestCase):
     @needs_namespaces
     def test_a_long_outage_raises_the_disk_alarm_until_uploads_resume(self):
-        size, count = 1 << 20, 110
+        size = 1 << 20
+        count = 110
         # The reserve takes 100 MiB, which leaves less than 100 MiB for messages.
         cluster = self.enterContext(one_node("full", "alarms.disk-free-limit=200MiB", object_size="4MiB"))
         [(node, disk)] = self.enterContext(on_small_disks(cluster, 400 << 20)).items()

@@ -273,7 +273,8 @@ class SameCluster(unittest.TestCase):
 
     def test_a_purge_is_undone_once(self) -> None:
         # These messages need two requests.
-        node, at = self.node, self.fill("purged", range(500))
+        node = self.node
+        at = self.fill("purged", range(500))
         self.assertIn("500 still in their original queues", restore(node, at, "--queue", "purged"))
         with node.channel() as channel:
             channel.queue_purge("purged")
@@ -284,7 +285,8 @@ class SameCluster(unittest.TestCase):
         self.assertIn("restored 500 of 500", restore(node, at, "--queue", "purged", "--again"))
 
     def test_the_time_selects_among_deleted_queues_of_one_name(self) -> None:
-        node, times = self.node, {}
+        node = self.node
+        times = {}
         for wanted in (range(3), range(3, 5)):
             times[self.fill("deleted", wanted)] = list(wanted)
             with node.channel() as channel:
@@ -318,7 +320,8 @@ class SameCluster(unittest.TestCase):
         self.assertIn("restored 1 of 1", restore(self.node, at, "--queue", queue))
 
     def test_a_backlog_is_restorable_once_a_policy_archives_it(self) -> None:
-        node, before = self.node, self.fill("late", range(3))
+        node = self.node
+        before = self.fill("late", range(3))
         node.put("/api/policies/%2F/late", {"pattern": "^late", "definition": {"archive": True}})
         await_restorable(node)
         at = self.fill("late", range(0))
@@ -351,7 +354,8 @@ class SameCluster(unittest.TestCase):
             self.assertIn("contains 2 messages", restore(self.node, at, "--queue", "spared", "--check"))
 
     def test_a_request_without_a_response_is_not_counted_as_zero(self) -> None:
-        at, relay = self.fill("uncounted", range(2)), LosesResults(self.node)
+        at = self.fill("uncounted", range(2))
+        relay = LosesResults(self.node)
         self.addCleanup(relay.close)
         drain(self.node, "uncounted")
         command = [WARREN, "restore", "--at", at, "--queue", "uncounted", "--node", f"http://127.0.0.1:{relay.port}"]

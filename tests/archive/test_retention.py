@@ -186,7 +186,8 @@ class Backlogs(unittest.TestCase):
         def new_requests() -> set[tuple[str, str]]:
             """The queue and method of the requests since the last call, including the next two intervals."""
             backlogs.await_restorable(self.node, 2)
-            requests, s3.relay.requests = s3.relay.requests, []
+            requests = s3.relay.requests
+            s3.relay.requests = []
             # A listing belongs to its prefix. One that all queues share merely starts in a queue's directory.
             requests = [re.sub(r"start-after=[^&]*", "", it) for it in requests]
             return {(name, it.split()[0]) for it in requests for name, directory in directories.items() if directory in it}
@@ -209,7 +210,8 @@ class Lifecycle(unittest.TestCase):
     def test_a_standby_copies_offloaded_messages_from_a_directory_bucket(self):
         bucket = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         settings = (f"archive.url={bucket.as_uri()}", "archive.interval=1s", f"archive.object-size={OBJECT_SIZE}")
-        [active], [standby] = self.start(*settings, name="berlin").nodes, self.start(name="paris").nodes
+        [active] = self.start(*settings, name="berlin").nodes
+        [standby] = self.start(name="paris").nodes
         offload(active, "orders", streams=("events",))
         self.assertGreater(sum(it.stat().st_size for it in bucket.rglob("entries/*")), 2 * COUNT * SIZE)
         standby.warren("standby", "follow", active.http)

@@ -69,7 +69,8 @@ def broker(rabbitmq: str | None, parent: pathlib.Path, name: str, conf: str, adv
     """Runs a node, and yields a function that makes its clients."""
     work = parent / name
     work.mkdir()
-    port, http = free_port(), free_port()
+    port = free_port()
+    http = free_port()
     (work / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{port}\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {http}\n{conf}")
     (work / "advanced.config").write_text(advanced)
@@ -121,7 +122,8 @@ def queries(start, directory: Directory, service: Service) -> dict:
             f"auth_ldap.servers.1 = 127.0.0.1\nauth_ldap.port = {directory.port}\n"
             f"auth_ldap.user_dn_pattern = uid=${{username}},{PEOPLE}\nauth_ldap.group_lookup_base = {GROUPS}\n")
     conf += paths(service)
-    facts, vhosts = {}, ("shop", "nested", "open", "admins", "missing", "forbidden")
+    facts = {}
+    vhosts = ("shop", "nested", "open", "admins", "missing", "forbidden")
     with start("queries", conf, QUERIES) as client:
         for vhost in vhosts:
             client("guest").put(f"vhosts/{vhost}")

@@ -57,15 +57,20 @@ class Directory(contextlib.AbstractContextManager):
 
     def __init__(self, work: pathlib.Path, tls: tuple[str, str] | None = None, clients: pathlib.Path | None = None):
         """`tls` is the certificate and its key. With `clients`, a certificate from that authority is required."""
-        self.work, self.port, self.tls_port = work, free_port(), free_port()
+        self.work = work
+        self.port = free_port()
+        self.tls_port = free_port()
         self.url = f"ldap://127.0.0.1:{self.port}"
         self.urls = f"{self.url} ldaps://127.0.0.1:{self.tls_port}" if tls else self.url
-        self.tls, self.clients, self.generation = tls, clients, 0
+        self.tls = tls
+        self.clients = clients
+        self.generation = 0
         self.start(MEMBERS)
 
     def start(self, members: dict[str, list[str]]) -> None:
         self.generation += 1
-        data, config = self.work / f"ldap-{self.port}-{self.generation}", self.work / f"slapd-{self.port}.conf"
+        data = self.work / f"ldap-{self.port}-{self.generation}"
+        config = self.work / f"slapd-{self.port}.conf"
         data.mkdir()
         lines = [f"include /etc/ldap/schema/{name}.schema" for name in ("core", "cosine", "inetorgperson")]
         if self.tls:

@@ -107,7 +107,8 @@ class Rechecked(unittest.TestCase):
         self.assertEqual(send("GET", f"{self.second.http}/api/whoami", page)[0], 401)
 
     def test_the_api_checks_queue_permissions(self):
-        bob, other = client(self.second, "bob"), client(self.second, "d,e")
+        bob = client(self.second, "bob")
+        other = client(self.second, "d,e")
         get = {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
         message = {"routing_key": "k", "payload": "x", "payload_encoding": "string", "properties": {}}
         requests = [
@@ -236,7 +237,8 @@ class Cached(unittest.TestCase):
         tls.load_cert_chain(*cls.server)
         tls.verify_mode = ssl.CERT_REQUIRED
         cls.service = cls.enterClassContext(Service(tls))
-        cls.tls_port, trusted = free_port(), cls.authority.certificate
+        cls.tls_port = free_port()
+        trusted = cls.authority.certificate
         cls.node = cls.enterClassContext(Cluster(
             "auth.backends=['internal', 'ldap', 'http', { authn = 'oauth', authz = 'internal' }, 'oauth']",
             trust_tokens(cls.work), "auth.cache-ttl='1h'", "auth.recheck-interval='1h'",
@@ -256,7 +258,8 @@ class Cached(unittest.TestCase):
                 channel.basic_publish("amq.topic", "key", b"x")
 
         self.service.requests.clear()
-        hits, published = metric(self.node, "cache_hits", "http"), self.published()
+        hits = metric(self.node, "cache_hits", "http")
+        published = self.published()
         self.assertEqual([client(self.node, "web-1").attempt(publish) for _ in range(2)], [200, 200])
         self.assertEqual([request["path"] for request in self.service.requests],
                          ["/user", "/vhost", "/resource", "/topic"])

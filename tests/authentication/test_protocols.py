@@ -25,7 +25,8 @@ from tests.support.tokens import encode
 
 # Longer than the interval of rechecks, in seconds.
 IDLE = 1.2
-STREAM_INTERNAL_ERROR, STREAM_ACCESS_REFUSED = 0x0F, 0x10
+STREAM_INTERNAL_ERROR = 0x0F
+STREAM_ACCESS_REFUSED = 0x10
 
 
 class Backend(Service):
@@ -45,7 +46,8 @@ class Protocols(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.key, public = directory / "key.pem", directory / "public.pem"
+        cls.key = directory / "key.pem"
+        public = directory / "public.pem"
         openssl("genrsa", "-out", cls.key, "2048")
         openssl("rsa", "-in", cls.key, "-pubout", "-out", public)
         cls.backend = cls.enterClassContext(Backend())
@@ -94,7 +96,8 @@ class Protocols(unittest.TestCase):
         self.node.publish("", self.name, [b"x"], confirm=True)
 
     def test_an_idle_stream_publisher_continues_after_a_recheck_but_not_after_a_revocation(self):
-        client, item = self.stream_client(), stream.entry(stream.data(b"x"))
+        client = self.stream_client()
+        item = stream.entry(stream.data(b"x"))
         self.assertEqual(client.code("declare_publisher", stream.u8(1), "", self.name), stream.OK)
         time.sleep(IDLE)
         self.assertEqual(client.publish(1, [(0, item), (1, item)]), [0, 1])
@@ -145,7 +148,8 @@ class Protocols(unittest.TestCase):
         self.assertRaises(stomp.Closed, self.mqtt.login, self.mqtt.open(), login=("web", password("web")))
 
     def test_an_outage_is_not_reported_as_a_missing_permission(self):
-        self.backend.broken, login = ("/resource",), ("web", password("web"))
+        self.backend.broken = ("/resource",)
+        login = ("web", password("web"))
         for api, version, fields in ("Metadata", 9, {"topics": None}), ("FindCoordinator", 2, {"key": "group"}):
             with self.subTest(api):
                 authenticate(client := self.kafka_client(), password("web"), "web")
@@ -174,7 +178,8 @@ class Protocols(unittest.TestCase):
         self.assertRaises(ConnectionError, authenticate, client, self.token("remote"))
 
     def test_one_connection_cannot_flood_the_log(self):
-        count, names = 200, [f"forbidden/{number}" for number in range(200)]
+        count = 200
+        names = [f"forbidden/{number}" for number in range(200)]
 
         def store_offsets():
             with contextlib.closing(self.stream_client()) as client:

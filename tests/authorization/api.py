@@ -35,7 +35,8 @@ class Endpoint:
     """One node, and the form in which it is asked to respond."""
 
     def __init__(self, form: str, http_port: int, amqp_port: int, accept: str = "*/*"):
-        self.form, self.accept = form, accept
+        self.form = form
+        self.accept = accept
         self.amqp = ("127.0.0.1", amqp_port)
         self.http = http.client.HTTPConnection("127.0.0.1", http_port, timeout=60)
 
@@ -49,13 +50,16 @@ class Endpoint:
             time.sleep(0.1)
 
     def exchange_once(self, request: Request, login: tuple[str, str] | None, accept: str) -> tuple[int, str, str]:
-        headers, body = {"Accept": accept}, None
+        headers = {"Accept": accept}
+        body = None
         if login:
             headers["Authorization"] = "Basic " + base64.b64encode(":".join(login).encode()).decode()
         if isinstance(request.body, str):
-            headers["Content-Type"], body = "application/x-www-form-urlencoded", request.body.encode()
+            headers["Content-Type"] = "application/x-www-form-urlencoded"
+            body = request.body.encode()
         elif request.body is not None:
-            headers["Content-Type"], body = "application/json", json.dumps(request.body).encode()
+            headers["Content-Type"] = "application/json"
+            body = json.dumps(request.body).encode()
         try:
             self.http.request(request.method, request.target, body, headers)
             response = self.http.getresponse()

@@ -152,7 +152,8 @@ class Tenant:
     """One vhost with its objects, its user and that user's connections."""
 
     def __init__(self, name: str, amqp: tuple[str, int]):
-        self.name, self.amqp = name, amqp
+        self.name = name
+        self.amqp = amqp
         # The placeholders that do not stand for a name with the tenant's prefix.
         self.values = {"port": str(amqp[1])}
         self.connections: dict[str, Connection] = {}
@@ -177,7 +178,8 @@ class Tenant:
             previous.drop()
         connection = open_connection(self.amqp, login, self.fill("$vhost"), {"connection_name": self.fill("$client")})
         name = "{}:{} -> {}:{}".format(*connection.socket.getsockname(), *self.amqp)
-        self.connections[placeholder], self.values[placeholder] = connection, urllib.parse.quote(name)
+        self.connections[placeholder] = connection
+        self.values[placeholder] = urllib.parse.quote(name)
         eventually(f"listing {name}", lambda: endpoint.get(f"connections/{self.values[placeholder]}"))
         return connection
 

@@ -103,7 +103,8 @@ class Matrix:
             self.prepare(case, endpoint, cell)
 
     def problems(self, case: Case, form: str, cell: Cell, reply: Reply) -> Iterator[str]:
-        tenant, role = self.tenants.by_name[cell.tenant], cell.caller.role
+        tenant = self.tenants.by_name[cell.tenant]
+        role = cell.caller.role
         expected = case.expected(cell, form)
         if reply.outcome != expected:
             yield f"expected {expected}, got {reply.outcome}"

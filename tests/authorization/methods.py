@@ -52,8 +52,12 @@ class Method:
     success: str = OK
     consumes: bool = False
 
-    is_http, changes, per_caller = False, True, False
-    lists, shows, reveals = None, "", ()
+    is_http = False
+    changes = True
+    per_caller = False
+    lists = None
+    shows = ""
+    reveals = ()
 
     @property
     def name(self) -> str:

@@ -41,7 +41,8 @@ from tests.authorization.rules import (
     in_vhost,
 )
 
-OWN_FORM, OLD_DIALECT = "warren+json", "warren-0.1"
+OWN_FORM = "warren+json"
+OLD_DIALECT = "warren-0.1"
 
 # The routes of release 0.1.0. In its dialect they refuse with 403.
 OLD_ROUTES = {
@@ -57,7 +58,8 @@ OLD_ROUTES = {
 
 def matches(template: str, path: str) -> bool:
     """Whether a path fits a template whose variable segments are `*` or `{name}`."""
-    wanted, found = template.split("/"), path.partition("?")[0].split("/")
+    wanted = template.split("/")
+    found = path.partition("?")[0].split("/")
     return len(wanted) == len(found) and all(
         one == other or one.startswith(("*", "{")) for one, other in zip(wanted, found))
 
@@ -199,7 +201,8 @@ SCRATCH_QUEUE = Request("PUT", "queues/$vhost/$scratch-queue", DURABLE)
 SCRATCH_POLICY = POLICY | {"pattern": "^$scratch-queue"}
 PROTECTION = "vhosts/$protected-vhost/deletion/protection"
 PROTECTED_VHOST = Request("PUT", "vhosts/$protected-vhost", {})
-LOCAL, THEIR_URI = "amqp:///$vhost", "amqp:///theirs-vhost"
+LOCAL = "amqp:///$vhost"
+THEIR_URI = "amqp:///theirs-vhost"
 SHOVEL = "parameters/shovel/$vhost/$scratch-shovel"
 SHOVEL_ROUTE = "shovels/vhost/$vhost/$scratch-shovel"
 UPSTREAM = "parameters/federation-upstream/$vhost/$scratch-upstream"
@@ -211,7 +214,8 @@ REMOVE_IMPORTED = (Request("DELETE", "queues/$vhost/$imported-queue"),)
 
 def bindings(kind: str, destination: str) -> list[Route]:
     path = f"bindings/$vhost/e/$exchange/{kind}/{destination}"
-    bind, unbind = Request("POST", path, {"routing_key": "scratch"}), Request("DELETE", f"{path}/scratch")
+    bind = Request("POST", path, {"routing_key": "scratch"})
+    unbind = Request("DELETE", f"{path}/scratch")
     return [
         get(path, OBSERVE, shows="$key"),
         get(f"{path}/$key", OBSERVE),

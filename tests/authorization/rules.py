@@ -18,7 +18,8 @@ USERS = MANAGEMENT | {"untagged"}
 EVERYONE = USERS | {"anonymous"}
 
 # Every name in a tenant starts with one of these. No caller has permissions in THEIRS.
-OURS, THEIRS = "ours", "theirs"
+OURS = "ours"
+THEIRS = "theirs"
 CALLER_PASSWORD = "caller-password"
 
 

@@ -48,7 +48,10 @@ class Bed:
     """A cluster and its S3 server, if it has one, for one pair of measurements."""
 
     def __init__(self, cluster: Cluster, s3: S3 | None, options: argparse.Namespace):
-        self.cluster, self.node, self.s3, self.options = cluster, cluster.nodes[0], s3, options
+        self.cluster = cluster
+        self.node = cluster.nodes[0]
+        self.s3 = s3
+        self.options = options
         backlogs.set_policy(self.node, "archived", LOCAL_BYTES)
         for queue in ("plain-0", "archived-0"):
             self.node.declare(queue, {"x-queue-leader-locator": "client-local"})
@@ -72,7 +75,8 @@ class Bed:
         load = ["--predeclared", "--size", self.options.size, "--window", window, "--duration", f"{seconds}s", "--warm-up", "0s"]
         cpu = self.cpu_meter()
         report = json.loads(subprocess.check_output(bench_command(self.node, prefix, *load)))
-        size, unarchived = report["confirmed"] * self.options.size, 0
+        size = report["confirmed"] * self.options.size
+        unarchived = 0
         if prefix == "archived":
             unarchived = self.node.running_queue("archived-0")["archive"]["unarchived_bytes"]
             backlogs.await_offloaded(self.node, "archived-0", 0, 10 * TIMEOUT)
@@ -82,13 +86,15 @@ class Bed:
         url = self.s3.client.generate_presigned_url("get_object", {"Bucket": BUCKET, "Key": key})
         with contextlib.closing(http.client.HTTPConnection(self.s3.host, self.s3.port, TIMEOUT)) as connection:
             connection.request("GET", url.removeprefix(self.s3.endpoint))
-            response, buffer = connection.getresponse(), bytearray(MB)
+            response = connection.getresponse()
+            buffer = bytearray(MB)
             assert response.status == 200, response.read()
             return sum(iter(lambda: response.readinto(buffer), 0))
 
     def raw_reads(self) -> Sample:
         keys = self.s3.objects("/entries/")
-        cpu, began = self.cpu_meter(), time.monotonic()
+        cpu = self.cpu_meter()
+        began = time.monotonic()
         with concurrent.futures.ThreadPoolExecutor(self.options.downloads) as pool:
             size = sum(pool.map(self.download, keys))
         return Sample(size / MB / (time.monotonic() - began), *cpu(size))

@@ -189,7 +189,8 @@ FEATURES = {
 @contextlib.contextmanager
 def loaded(node: Node, watch: Watch, cpu: list[float], waits: list[float]) -> Iterator[None]:
     """Appends the CPU time of the block, and the longest confirm of another client during it."""
-    bystander, before = Bystander(node, pause=0.02), watch.processor()
+    bystander = Bystander(node, pause=0.02)
+    before = watch.processor()
     try:
         yield
     finally:
@@ -217,7 +218,9 @@ def fullest(node: Node) -> dict:
 
 def run(backlog: Backlog, cluster: Cluster, size: int, watch: Watch) -> list[str]:
     """The cells of a row."""
-    node, cpu, waits = cluster.nodes[0], [], []
+    node = cluster.nodes[0]
+    cpu = []
+    waits = []
     with loaded(node, watch, cpu, waits):
         backlog.fill(node, size)
     name = eventually("listed", lambda: (found := fullest(node))["messages"] > size // 2 and found["name"])

@@ -21,7 +21,9 @@ class Bulk:
     def __init__(self, node: Node):
         self.socket = socket.create_connection((node.host, node.port), timeout=600)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.buffer, self.published, self.delivered = b"", 0, 0
+        self.buffer = b""
+        self.published = 0
+        self.delivered = 0
         self.socket.sendall(wire.PROTOCOL)
         self.reply()
         self.call("connection.start-ok", {"response": "\0guest\0guest", "client_properties": {}}, channel=0)
@@ -55,7 +57,8 @@ class Bulk:
         """The arguments of the next method."""
         while len(self.buffer) < FRAME.size or len(self.buffer) < (end := FRAME.unpack_from(self.buffer)[2] + 8):
             self.receive()
-        (kind, arguments), self.buffer = wire.method_in(self.buffer[7 : end - 1]), self.buffer[end:]
+        (kind, arguments) = wire.method_in(self.buffer[7 : end - 1])
+        self.buffer = self.buffer[end:]
         if kind.name.endswith((".close", ".nack")):
             raise RuntimeError(f"{kind.name}: {arguments}")
         return arguments
@@ -85,7 +88,9 @@ class Bulk:
         """The numbers of at least the requested count of deliveries."""
         numbers = array.array("Q")
         while True:
-            data, at, before = self.buffer, 0, len(numbers)
+            data = self.buffer
+            at = 0
+            before = len(numbers)
             while len(data) >= at + FRAME.size:
                 kind, _, size = FRAME.unpack_from(data, at)
                 if len(data) < at + size + 8:

@@ -38,7 +38,8 @@ class Measured:
     @contextlib.contextmanager
     def part(self) -> Iterator[None]:
         """Measures a block."""
-        begun, processor = time.monotonic(), self.watch.processor()
+        begun = time.monotonic()
+        processor = self.watch.processor()
         yield
         self.seconds = time.monotonic() - begun
         self.processor = self.watch.processor() - processor
@@ -84,7 +85,8 @@ def held(cluster: Cluster, size: int, measured: Measured) -> None:
 
 def leaving(cluster: Cluster, size: int, measured: Measured) -> None:
     """N consumers of one queue disconnect together."""
-    node, on_each = cluster.nodes[0], 25
+    node = cluster.nodes[0]
+    on_each = 25
     with pika.BlockingConnection(node.parameters()) as declaring:
         declaring.channel().queue_declare("left", durable=True, arguments=LED_HERE)
 
@@ -124,7 +126,8 @@ def policies(cluster: Cluster, size: int, measured: Measured) -> None:
 def idle(cluster: Cluster, size: int, measured: Measured) -> None:
     """The leader of a third of N idle mirrored queues is killed and restarted."""
     queues(cluster, [f"idle-{number}" for number in range(size)])
-    dead, other = cluster.nodes[0], cluster.nodes[1]
+    dead = cluster.nodes[0]
+    other = cluster.nodes[1]
     dead.kill()
 
     def led() -> bool:
@@ -248,7 +251,8 @@ def main() -> int:
     if unknown := set(options.cases) - set(known):
         parser.error(f"there is no case {', '.join(unknown)}")
     programs = {"this": processes.WARREN} | ({"beside": options.beside} if options.beside else {})
-    limit, sizes = int(options.limit * GB), [options.messages] if options.messages else [100_000, 1_000_000]
+    limit = int(options.limit * GB)
+    sizes = [options.messages] if options.messages else [100_000, 1_000_000]
 
     def table(columns: list[str], cases: dict[str, list[int]], cells: Callable[[str, int], list[str]]) -> None:
         names = [name for name in options.cases or cases if name in cases]

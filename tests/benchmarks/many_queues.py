@@ -26,7 +26,8 @@ class Work:
     """A connection that pipelines one operation per queue."""
 
     def __init__(self, node, names: list[str]):
-        self.node, self.names = node, names
+        self.node = node
+        self.names = names
         self.answered: list[float] = []
         self.refused = 0
         self.open_tags: set[int] = set()
@@ -96,7 +97,8 @@ def main() -> int:
     options = parser.parse_args()
     names = [f"many-{number}" for number in range(options.queues)]
     with Cluster(data=options.data) as cluster:
-        killed, other = cluster.nodes[0], cluster.nodes[1]
+        killed = cluster.nodes[0]
+        other = cluster.nodes[1]
         begun = time.monotonic()
         Work(killed, names).run(Work.declare)
         print(f"{len(names)} queues declared in {time.monotonic() - begun:.1f} s")

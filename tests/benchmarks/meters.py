@@ -19,7 +19,8 @@ class Watch:
     """Measures the resource usage of a cluster's nodes during a case."""
 
     def __init__(self, cluster: Cluster, limit: int):
-        self.cluster, self.limit = cluster, limit
+        self.cluster = cluster
+        self.limit = limit
         self.most = 0
         self.ticks: dict[str, int] = {}
         self.exceeded = threading.Event()
@@ -60,7 +61,9 @@ class Bystander:
     """A client that publishes to a queue of its own, and times each confirm."""
 
     def __init__(self, node: Node, pause: float = 0):
-        self.node, self.pause, self.longest = node, pause, 0.0
+        self.node = node
+        self.pause = pause
+        self.longest = 0.0
         self.ended = threading.Event()
         self.ready = threading.Event()
         self.thread = threading.Thread(target=self.publish, daemon=True)

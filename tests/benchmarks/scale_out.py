@@ -23,7 +23,8 @@ def bench(cluster: Cluster, **options) -> dict:
 def groups(runs: int, size: int) -> None:
     """10,000 groups over 100 consumers, beside a plain queue with the same clients."""
     load = {"consumers": 100, "prefetch": 100, "size": size, "messages": 400_000}
-    plain, grouped = [], []
+    plain = []
+    grouped = []
     with Cluster() as cluster:
         for _ in range(runs):
             plain.append(bench(cluster, **load)["deliver_rate"])

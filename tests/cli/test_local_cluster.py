@@ -49,7 +49,8 @@ class LocalCluster(unittest.TestCase):
 
     def test_a_cluster_on_free_ports_grows_and_shrinks(self):
         cluster = self.enterContext(Cluster("amqp.channel-max=77", "stomp.listen=127.0.0.1:0", nodes=2))
-        data, first = cluster.data, cluster.nodes[0]
+        data = cluster.data
+        first = cluster.nodes[0]
         pids = [node.pid for node in cluster.nodes]
 
         with socket.create_server(("127.0.0.1", 0)) as taken:

@@ -85,7 +85,8 @@ class Removals(unittest.TestCase):
         return self.enterContext(Scope("t", V5, [self.node.listener("mqtt")])).connect(client_id)
 
     def test_every_command_asks_and_names_what_it_removes(self):
-        put, warren = self.node.put, self.node.warren
+        put = self.node.put
+        warren = self.node.warren
         put("/api/vhosts/v", {})
         put("/api/users/amy", {"password": "secret", "tags": "monitoring"})
         put("/api/permissions/v/guest", EVERYTHING)
@@ -215,7 +216,8 @@ class Removals(unittest.TestCase):
         self.assertEqual(self.node.report("backup", path)["removed"], [f"the file {path}"])
 
     def test_a_migration_asks_only_if_it_overwrites(self):
-        file, policies = self.cluster.data / "rabbitmq.json", self.cluster.data / "migrated.toml"
+        file = self.cluster.data / "rabbitmq.json"
+        policies = self.cluster.data / "migrated.toml"
         command = ["migrate", file, "--policy-file", policies]
 
         def export(number: int) -> None:

@@ -64,7 +64,8 @@ class Program:
 
 def pair(cluster: Cluster, publisher: str, consumer: str) -> None:
     """One publishes, the other consumes, each on its node; the leader of the queue is killed meanwhile."""
-    started, queue = time.monotonic(), f"{publisher}-{consumer}"
+    started = time.monotonic()
+    queue = f"{publisher}-{consumer}"
     with pika.BlockingConnection(cluster.nodes[0].parameters()) as connection:
         connection.channel().queue_declare(queue, durable=True)
     leader = cluster.named(eventually("in sync", in_sync(cluster.nodes[0], queue, 3))["leader"])

@@ -49,8 +49,8 @@ fn commands_query_the_whole_cluster_over_https() {
 #[test]
 fn passwords_are_read_from_files_and_omitted_from_the_audit_log() {
     let directory = tempfile::tempdir().unwrap();
-    let (first, second) =
-        (file(directory.path(), "first", "first-secret\n"), file(directory.path(), "second", "second-secret\n"));
+    let first = file(directory.path(), "first", "first-secret\n");
+    let second = file(directory.path(), "second", "second-secret\n");
     let cluster = Cluster::start_with(1, &["--set", &format!("users.default-password-file={first}")]);
     let as_guest = |args: &[&str]| cluster.cli(Node(1), &[args, &["--password-file", &first]].concat());
     let refused = cluster.cli(Node(1), &["status"]);

@@ -69,15 +69,17 @@ const WORKERS: usize = 3;
 
 impl Load {
     fn start(runtime: &Runtime, cluster: &Cluster) -> Self {
-        let (stop, confirmed, moved) =
-            (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let confirmed = Arc::<AtomicU64>::default();
+        let moved = Arc::<AtomicU64>::default();
         let first = runtime.block_on(channel(&cluster.amqp(Node(1))));
         runtime.block_on(async {
             declare(&first, "in", &[]).await;
             declare(&first, "out", &[]).await;
         });
         let mut tasks = Vec::new();
-        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&confirmed));
+        let stopped = Arc::clone(&stop);
+        let count = Arc::clone(&confirmed);
         tasks.push(runtime.spawn(async move {
             while !stopped.load(Relaxed) {
                 let number = count.load(Relaxed);
@@ -86,7 +88,9 @@ impl Load {
             }
         }));
         for worker in 0..WORKERS {
-            let (stopped, count, uri) = (Arc::clone(&stop), Arc::clone(&moved), cluster.amqp(Node(worker + 1)));
+            let stopped = Arc::clone(&stop);
+            let count = Arc::clone(&moved);
+            let uri = cluster.amqp(Node(worker + 1));
             tasks.push(runtime.spawn(async move {
                 let channel = channel(&uri).await;
                 while !stopped.load(Relaxed) {
@@ -171,7 +175,8 @@ fn a_backup_under_load_restores_a_cluster_that_has_lost_all_disks() {
     assert_eq!(in_.len() + out.len(), json(&saved)["messages"], "{report}");
     let numbers =
         |found: &[(String, bool)]| found.iter().map(|(body, _)| body.parse().unwrap()).collect::<BTreeSet<u64>>();
-    let (left, moved) = (numbers(&in_), numbers(&out));
+    let left = numbers(&in_);
+    let moved = numbers(&out);
     let all = &left | &moved;
     let missing: Vec<u64> = (0..confirmed).filter(|number| !all.contains(number)).collect();
     assert_eq!(missing, Vec::<u64>::new(), "of {confirmed} that were confirmed before the backup");
@@ -191,7 +196,8 @@ fn a_backup_under_load_restores_a_cluster_that_has_lost_all_disks() {
 /// The second cluster has a queue of that name already.
 #[test]
 fn messages_are_restored_unchanged_and_only_once() {
-    let (source, target) = (Cluster::start(1), Cluster::start(1));
+    let source = Cluster::start(1);
+    let target = Cluster::start(1);
     let runtime = Runtime::new().unwrap();
     let backups = tempfile::tempdir().unwrap();
     let file = backups.path().join("shop.tar");

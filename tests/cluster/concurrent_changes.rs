@@ -50,7 +50,8 @@ fn concurrent_changes_of_one_object_or_of_the_policies_all_take_effect() {
             ("POST", format!("vhosts/v{nth}/deletion/protection"), json!({})),
         ];
         race(&cluster, &requests);
-        let (user, vhost) = (get(&format!("users/u{nth}")), get(&format!("vhosts/v{nth}")));
+        let user = get(&format!("users/u{nth}"));
+        let vhost = get(&format!("vhosts/v{nth}"));
         assert_eq!(get(&format!("vhost-limits/v{nth}"))[0]["value"], json!({"max-queues": 1, "max-connections": 2}));
         assert_eq!(user["limits"], json!({"max-channels": 3, "max-connections": 4}));
         assert_eq!(user["tags"], json!(["monitoring"]));

@@ -21,7 +21,8 @@ pub(crate) fn open_store(cluster: &Cluster, node: Node) -> Arc<Database> {
 
 /// Flips a bit in an entry of a queue's log, on a node that is down. Returns the entry as it was.
 fn flip(cluster: &Cluster, node: Node, queue: &serde_json::Value, index: u64) -> bytes::Bytes {
-    let (queue, index) = (QueueId(queue["id"].as_u64().unwrap()), Index(index));
+    let queue = QueueId(queue["id"].as_u64().unwrap());
+    let index = Index(index);
     let store = open_store(cluster, node);
     let original = store.read(queue, index, 1).unwrap().remove(0);
     let mut flipped = original.to_vec();
@@ -44,7 +45,8 @@ fn a_flipped_bit_is_repaired_automatically() {
     let name = queue_name(&cluster, Node(1));
     let before = cluster.await_in_sync(Node(1), &name, 3);
     let (_, mirrors) = roles(&cluster, &before);
-    let (damaged, other) = (mirrors[0], mirrors[1]);
+    let damaged = mirrors[0];
+    let other = mirrors[1];
     cluster.kill(damaged);
     let original = flip(&cluster, damaged, &before, 3);
     cluster.restart(damaged);
@@ -118,7 +120,8 @@ fn a_rolled_back_disk_is_in_sync_only_after_catching_up() {
     let name = queue_name(&cluster, Node(1));
     let before = cluster.await_in_sync(Node(1), &name, 3);
     let (leader, mirrors) = roles(&cluster, &before);
-    let (old, other) = (mirrors[0], mirrors[1]);
+    let old = mirrors[0];
+    let other = mirrors[1];
     let data = cluster.node_path(old).join("data");
     let snapshot = tempfile::tempdir().unwrap();
     cluster.kill(old);

@@ -30,7 +30,8 @@ fn add_fourth_node(cluster: &Cluster, options: &[&str]) {
 /// three nodes with all its messages.
 fn await_replicas(cluster: &Cluster, node: Node, expected: &[u64]) -> Value {
     eventually(&format!("{expected:?} replicas"), || {
-        let (view, queues) = (cluster.json(node, "/api/balance")?, cluster.json(node, "/api/queues")?);
+        let view = cluster.json(node, "/api/balance")?;
+        let queues = cluster.json(node, "/api/queues")?;
         let replicas = view["nodes"].as_array().unwrap().iter().map(|node| node["replicas"].as_u64().unwrap());
         let is_complete =
             |queue: &&Value| queue["in_sync"].as_array().unwrap().len() == 3 && queue["ready"] == MESSAGES / QUEUES;
@@ -99,7 +100,8 @@ fn replicas_move_to_a_new_node_and_off_a_dead_one_automatically() {
 fn a_node_that_was_removed_in_its_absence_stops() {
     let mut cluster = Cluster::start(3);
     add_fourth_node(&cluster, &[]);
-    let (leader, pid) = (controller(&cluster), cluster.pid(Node(4)).unwrap());
+    let leader = controller(&cluster);
+    let pid = cluster.pid(Node(4)).unwrap();
     kill_process(pid, Signal::STOP).unwrap();
     cluster.await_success(Node(1), &["node", "delete", "node-4"]);
     cluster.kill(leader);

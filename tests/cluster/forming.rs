@@ -39,9 +39,11 @@ fn a_node_joins_and_is_forgotten_when_it_is_dead() {
 
 #[test]
 fn data_of_another_cluster_is_refused_with_a_clear_error() {
-    let (one, other) = (Cluster::start(3), Cluster::start(3));
+    let one = Cluster::start(3);
+    let other = Cluster::start(3);
     assert!(one.down() && other.down());
-    let (mine, theirs) = (one.node_path(Node(3)).join("data"), other.node_path(Node(3)).join("data"));
+    let mine = one.node_path(Node(3)).join("data");
+    let theirs = other.node_path(Node(3)).join("data");
     replace(&mine, &theirs);
     let output = warren(&["cluster", "up", "--detach", "--data", one.path()]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -53,7 +55,8 @@ fn data_of_another_cluster_is_refused_with_a_clear_error() {
 fn data_of_another_node_is_refused_with_a_clear_error() {
     let cluster = Cluster::start(2);
     assert!(cluster.down());
-    let (first, second) = (cluster.node_path(Node(1)).join("data"), cluster.node_path(Node(2)).join("data"));
+    let first = cluster.node_path(Node(1)).join("data");
+    let second = cluster.node_path(Node(2)).join("data");
     replace(&second, &first);
     let output = cluster.server(Node(2)).stderr(Stdio::piped()).output().unwrap();
     assert!(!output.status.success());
@@ -110,9 +113,11 @@ fn the_sample_configuration_runs_a_single_node_cluster() {
 #[test]
 fn an_invalid_policy_file_creates_no_cluster() {
     let directory = tempfile::tempdir().unwrap();
-    let (policy, data) = (directory.path().join("policy.toml"), directory.path().join("cluster"));
+    let policy = directory.path().join("policy.toml");
+    let data = directory.path().join("cluster");
     std::fs::write(&policy, "[[policy]]\nname = \"no-pattern\"\n").unwrap();
-    let (policy_arg, data_arg) = (policy.to_str().unwrap(), data.to_str().unwrap());
+    let policy_arg = policy.to_str().unwrap();
+    let data_arg = data.to_str().unwrap();
     let ports = ["--amqp-port", "0", "--http-port", "0"];
     let output =
         warren(&[&["cluster", "up", "--detach", "--data", data_arg, "--policy", policy_arg][..], &ports].concat());

@@ -10,7 +10,8 @@ use warren_tests::processes::{Cluster, Node, eventually};
 use crate::restarting::fill;
 
 fn with_file_limit(cluster: &Cluster, files: usize) -> Command {
-    let (server, mut limited) = (cluster.server(Node(1)), Command::new("sh"));
+    let server = cluster.server(Node(1));
+    let mut limited = Command::new("sh");
     limited.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
     limited.arg(server.get_program()).args(server.get_args());
     limited

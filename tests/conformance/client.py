@@ -26,7 +26,10 @@ class Event:
     """A received method with its content, or the end of the connection (`eof`)."""
 
     def __init__(self, name: str, arguments: dict, properties: dict | None = None, body: bytes | None = None):
-        self.name, self.arguments, self.properties, self.body = name, arguments, properties, body
+        self.name = name
+        self.arguments = arguments
+        self.properties = properties
+        self.body = body
 
     def __getattr__(self, name):
         try:
@@ -196,7 +199,8 @@ class Connection:
 
     def wait(self, *names: str, channel: int = 0, timeout: float = TIMEOUT) -> Event | None:
         """The next event with one of these names, or a close. Other events stay in the inbox."""
-        deadline, seen = self.deadline(timeout), []
+        deadline = self.deadline(timeout)
+        seen = []
         try:
             while event := self.next_until(channel, deadline):
                 if event.name in names or event.name in ("channel.close", "connection.close", "eof"):
@@ -256,7 +260,8 @@ class Channel:
     """One channel of a connection."""
 
     def __init__(self, connection: Connection, number: int):
-        self.connection, self.number = connection, number
+        self.connection = connection
+        self.number = number
 
     def open(self) -> Event:
         return self.call("channel.open")
@@ -296,7 +301,8 @@ class Channel:
 
     def take(self, count: int, timeout: float = TIMEOUT) -> list[Event]:
         """The next events, or fewer after a timeout."""
-        deadline, events = self.connection.deadline(timeout), []
+        deadline = self.connection.deadline(timeout)
+        events = []
         while len(events) < count and (event := self.connection.next_until(self.number, deadline)):
             events.append(event)
             if event.name in ("channel.close", "connection.close", "eof"):

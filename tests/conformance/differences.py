@@ -70,7 +70,8 @@ class Intended:
 
     def __init__(self) -> None:
         listed = tomllib.loads((HERE / "intended.toml").read_text())
-        self.own, self.versions = listed["difference"], listed["version"]
+        self.own = listed["difference"]
+        self.versions = listed["version"]
         self.entries = self.own + self.versions
         self.explained: list[list[Difference]] = [[] for _ in self.entries]
 

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 
 from tests.conformance.trial import CASES
 
-OLD, NEW = "3.10", "4.2"
+OLD = "3.10"
+NEW = "4.2"
 SAME = "same"
 
 

@@ -44,15 +44,19 @@ def is_broken(seen: list) -> bool:
 
 def reproducible(broker: Broker, names: list[str]) -> dict[str, list]:
     """The observations of the cases that gave the same result twice in a row."""
-    first, second, stable = run(broker, names), run(broker, names), {}
+    first = run(broker, names)
+    second = run(broker, names)
+    stable = {}
     for name in names:
-        previous, last = first[name], second[name]
+        previous = first[name]
+        last = second[name]
         for _ in range(4):
             if previous == last and not is_broken(last):
                 break
             labels = dict.fromkeys(one.observation for one in differences.find(name, previous, previous, last))
             print(f"  repeating {name} alone: {', '.join(labels) or 'broken'}")
-            previous, last = last, observe(broker, CASES[name])
+            previous = last
+            last = observe(broker, CASES[name])
         if is_broken(last):
             print(f"BROKEN  {name}: {last[-1][1]}")
         elif previous != last:
@@ -90,7 +94,8 @@ def oracles(name: str, recorded: dict[str, Recording]) -> list[list | None]:
 
 def compare(broker: Broker, names: list[str]) -> bool:
     """Runs the cases. Returns whether the differences found are exactly those in intended.toml."""
-    recorded, intended = recordings.load(), Intended()
+    recorded = recordings.load()
+    intended = Intended()
     missing = [name for name in names if None in oracles(name, recorded)]
     if missing:
         print(f"NOT RECORDED  {', '.join(missing)} (run make conformance)")

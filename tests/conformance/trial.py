@@ -81,7 +81,8 @@ class Trial:
     """One run of one case. Its timeouts are multiplied by `pace`, and so are the TTLs and delays within which it must act."""
 
     def __init__(self, broker: Broker, pace: int = 1):
-        self.broker, self.pace = broker, pace
+        self.broker = broker
+        self.pace = pace
         self.mark = os.urandom(4).hex()
         self.connections: list[Connection] = []
         # Cleanups, which run in reverse order after the case.
@@ -118,7 +119,8 @@ class Trial:
 
     def queue(self, channel: Channel, base="q", arguments=None, **how) -> str:
         """A durable queue."""
-        name, how = self.name(base), {"durable": True} | how
+        name = self.name(base)
+        how = {"durable": True} | how
         event = channel.call("queue.declare", queue=name, arguments=arguments or {}, **how)
         if event is None or event.name != "queue.declare-ok":
             raise RuntimeError(f"no queue: {event and event.plain()}")
@@ -126,7 +128,8 @@ class Trial:
 
     def exchange(self, channel: Channel, base="x", kind="direct", arguments=None, **how) -> str:
         """A durable exchange."""
-        name, how = self.name(base), {"durable": True} | how
+        name = self.name(base)
+        how = {"durable": True} | how
         event = channel.call("exchange.declare", exchange=name, type=kind, arguments=arguments or {}, **how)
         if event is None or event.name != "exchange.declare-ok":
             raise RuntimeError(f"no exchange: {event and event.plain()}")
@@ -151,7 +154,8 @@ class Trial:
 
     def drain(self, channel: Channel, queue: str, timeout: float = 0.0) -> list:
         """Gets and removes all ready messages. It waits up to `timeout` for the first."""
-        events, deadline = [], time.monotonic() + client.paced(timeout, self.pace)
+        events = []
+        deadline = time.monotonic() + client.paced(timeout, self.pace)
         while True:
             event = channel.call("basic.get", queue=queue, no_ack=True)
             if event is None or event.name != "basic.get-ok":
@@ -229,7 +233,8 @@ class Trial:
 
 def observe(broker: Broker, case: Case, pace: int = 1) -> list:
     """Runs a case, and returns its observations as JSON values."""
-    trial, seen = Trial(broker, pace), []
+    trial = Trial(broker, pace)
+    seen = []
     try:
         for label, value in case.run(trial):
             seen.append([normal(label, trial.mark), normal(plain(value), trial.mark)])

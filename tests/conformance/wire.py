@@ -8,7 +8,11 @@ from typing import NamedTuple
 
 SPEC = json.loads((pathlib.Path(__file__).parents[2] / "proto/amqp/spec/amqp-0-9-1.json").read_text())
 DOMAINS = dict(SPEC["domains"])
-METHOD, HEADER, BODY, HEARTBEAT, END = 1, 2, 3, 8, 0xCE
+METHOD = 1
+HEADER = 2
+BODY = 3
+HEARTBEAT = 8
+END = 0xCE
 PROTOCOL = b"AMQP\x00\x00\x09\x01"
 
 
@@ -131,7 +135,8 @@ class Reader:
     """Reads values one after the other."""
 
     def __init__(self, data: bytes):
-        self.data, self.at = data, 0
+        self.data = data
+        self.at = 0
 
     def take(self, size: int) -> bytes:
         self.at += size
@@ -161,7 +166,8 @@ class Reader:
             case "F":
                 return Typed(kind, self.table())
             case "A":
-                inner, values = Reader(self.long()), []
+                inner = Reader(self.long())
+                values = []
                 while inner.more():
                     values.append(inner.value())
                 return Typed(kind, values)
@@ -172,7 +178,8 @@ class Reader:
         return Typed(kind, self.number(NUMBERS[kind]))
 
     def table(self) -> dict:
-        inner, table = Reader(self.long()), {}
+        inner = Reader(self.long())
+        table = {}
         while inner.more():
             name = text(inner.short())
             table[name] = inner.value()
@@ -230,7 +237,8 @@ def frame(kind: int, channel: int, payload: bytes, end: int = END) -> bytes:
 def method_out(name: str, arguments: dict) -> bytes:
     """The payload of a method frame."""
     kind = METHODS[name]
-    out, bits = struct.pack(">HH", *kind.ids), []
+    out = struct.pack(">HH", *kind.ids)
+    bits = []
 
     def flush():
         nonlocal out
@@ -255,11 +263,14 @@ def method_out(name: str, arguments: dict) -> bytes:
 def method_in(payload: bytes) -> tuple[Kind, dict]:
     """Decodes a method frame."""
     reader = Reader(payload)
-    kind, arguments, bits = METHODS[reader.number("H"), reader.number("H")], {}, 8
+    kind = METHODS[reader.number("H"), reader.number("H")]
+    arguments = {}
+    bits = 8
     for field in kind.fields:
         if field.type == "bit":
             if bits == 8:
-                byte, bits = reader.number("B"), 0
+                byte = reader.number("B")
+                bits = 0
             arguments[field.name] = bool(byte >> bits & 1)
             bits += 1
         else:
@@ -270,7 +281,8 @@ def method_in(payload: bytes) -> tuple[Kind, dict]:
 
 def header_out(size: int, properties: dict, class_id: int = 60, weight: int = 0) -> bytes:
     """The payload of a content header frame."""
-    flags, out = 0, b""
+    flags = 0
+    out = b""
     for at, field in enumerate(PROPERTIES):
         if properties.get(field.name) is not None:
             flags |= 1 << (15 - at)
@@ -282,5 +294,6 @@ def header_in(payload: bytes) -> tuple[int, dict]:
     """A content header's body size and properties."""
     reader = Reader(payload)
     reader.take(4)
-    size, flags = reader.number("Q"), reader.number("H")
+    size = reader.number("Q")
+    flags = reader.number("H")
     return size, {f.name: reader.field(f.type) for at, f in enumerate(PROPERTIES) if flags >> (15 - at) & 1}

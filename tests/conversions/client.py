@@ -47,7 +47,8 @@ class Amqp091:
     def __init__(self, port):
         import pika
 
-        self.pika, self.connection = pika, pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port))
+        self.pika = pika
+        self.connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port))
 
     def send(self, name, message):
         channel = self.connection.channel()
@@ -100,7 +101,8 @@ class Stomp:
     def __init__(self, port):
         import stomp
 
-        self.frames, listener = queue.Queue(), stomp.ConnectionListener()
+        self.frames = queue.Queue()
+        listener = stomp.ConnectionListener()
         listener.on_message = listener.on_receipt = listener.on_error = self.frames.put
         self.connection = stomp.Connection12([("127.0.0.1", port)], vhost="/", auto_decode=False)
         self.connection.set_listener("", listener)
@@ -124,7 +126,8 @@ class Stream:
     def __init__(self, port):
         import rstream
 
-        self.rstream, self.login = rstream, {"host": "127.0.0.1", "port": port, "username": "guest", "password": "guest"}
+        self.rstream = rstream
+        self.login = {"host": "127.0.0.1", "port": port, "username": "guest", "password": "guest"}
 
     def send(self, name, message):
         from rstream._pyamqp.message import Header, Properties
@@ -168,7 +171,8 @@ class Kafka:
                        "sasl.username": "guest", "sasl.password": "guest", "log_level": 0}
 
     def send(self, name, message):
-        producer, errors = self.kafka.Producer(self.config), []
+        producer = self.kafka.Producer(self.config)
+        errors = []
         producer.produce(name, message["body"], message["key"], headers=section(message, "header "), timestamp=message["timestamp"],
                          on_delivery=lambda error, _: errors.append(error))
         producer.flush(TIMEOUT)
@@ -192,7 +196,10 @@ class Mqtt:
     def __init__(self, port, client_id=None):
         import paho.mqtt.client as paho
 
-        self.port, self.paho, self.messages, self.replies = port, paho, queue.Queue(), queue.Queue()
+        self.port = port
+        self.paho = paho
+        self.messages = queue.Queue()
+        self.replies = queue.Queue()
         self.client = paho.Client(paho.CallbackAPIVersion.VERSION2, client_id or uuid.uuid4().hex, protocol=paho.MQTTv5)
         self.client.username_pw_set("guest", "guest")
         self.client.on_message = lambda _client, _data, message: self.messages.put(message)
@@ -243,7 +250,8 @@ class Mqtt:
 
 def main():
     protocol, port, action = sys.argv[1:]
-    client, request = globals()[protocol](int(port)), ast.literal_eval(sys.stdin.read())
+    client = globals()[protocol](int(port))
+    request = ast.literal_eval(sys.stdin.read())
     if action == "send":
         print([client.send(name, request["message"]) for name in request["queues"]])
     else:

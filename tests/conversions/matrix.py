@@ -22,7 +22,8 @@ AMQP_091, AMQP_10, STOMP, KAFKA, MQTT = range(5)
 WITH_QUEUES = ("Amqp091", "Amqp10", "Stomp")
 # The protocols that can publish to an exchange. They publish to the topic `routed`.
 ROUTED = (*WITH_QUEUES, "Mqtt")
-TIME, BINARY = 1_700_000_000, b"\xff\x00"
+TIME = 1_700_000_000
+BINARY = b"\xff\x00"
 # The value of a property in each column, or in all of them.
 VALUES = {
     "content-type": "text/plain", "content-encoding": "identity", "message-id": "m", "type": "t", "app-id": "a",
@@ -56,7 +57,8 @@ def documented_names():
 
 def message(publisher, consumer):
     """The publisher's message as the consumer must see it."""
-    (source, _), (target, _) = PROTOCOLS[publisher], PROTOCOLS[consumer]
+    (source, _) = PROTOCOLS[publisher]
+    (target, _) = PROTOCOLS[consumer]
     fields = {"body": publisher.encode() + b"\0\xff\n"}
     for name, keys in documented_names().items():
         is_sent = keys[source] or source == KAFKA and name in ("delivery-mode", "timestamp")

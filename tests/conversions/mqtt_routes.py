@@ -116,7 +116,8 @@ class Restart(Subscribed):
     """It has a cluster of its own, because QoS 0 messages are lost while links come up."""
 
     def test_a_restarted_node_learns_the_filters_of_direct_subscribers(self):
-        self.subscribers, node = [self.connect(1).subscribe("restarted", 0)], self.cluster.nodes[2]
+        self.subscribers = [self.connect(1).subscribe("restarted", 0)]
+        node = self.cluster.nodes[2]
         node.kill()
         self.cluster.run(node)
 

@@ -155,7 +155,8 @@ class Discovery(Members):
                 return int(pathlib.Path(f"/proc/{node.process.pid}/io").read_text().split()[3])
 
             node.spawn()
-            deadline, before = time.monotonic() + 60, None
+            deadline = time.monotonic() + 60
+            before = None
             while before is None or written() < before + 150_000:
                 self.assertLess(time.monotonic(), deadline, f"{node.name} does not join")
                 if before is None and f'joining the cluster node="{node.name}"' in survivor.log()[logged[survivor]:]:

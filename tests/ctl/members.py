@@ -27,9 +27,11 @@ class Member(CompatibleNode):
     """A node in compatible mode. Its ports for peers are the defaults, on the loopback address `host`."""
 
     def __init__(self, case: unittest.TestCase, name: str, host: str, cookie: str, conf: str = ""):
-        self.case, self.name = case, f"{name}@{host}"
+        self.case = case
+        self.name = f"{name}@{host}"
         work = pathlib.Path(case.enterContext(tempfile.TemporaryDirectory(prefix="warren-lifecycle-")))
-        self.data, self.conf = work / "data" / self.name, work / "rabbitmq.conf"
+        self.data = work / "data" / self.name
+        self.conf = work / "rabbitmq.conf"
         self.conf.write_text(f"distribution.listener.interface = {host}\n{conf}\n")
         self.target = Target(work, link_programs(work / "bin"), {
             "HOME": str(work), "SYS_PREFIX": str(work), "RABBITMQ_NODENAME": self.name, "RABBITMQ_LOGS": "-",
@@ -79,7 +81,8 @@ class Member(CompatibleNode):
 
 class Members(unittest.TestCase):
     def setUp(self):
-        self.host, self.cookie = f"127.77.{random.randrange(256)}.{random.randrange(1, 255)}", secrets.token_hex(32)
+        self.host = f"127.77.{random.randrange(256)}.{random.randrange(1, 255)}"
+        self.cookie = secrets.token_hex(32)
 
     def start(self, *names: str) -> list[Member]:
         return [node.wait() for node in [Member(self, name, self.host, self.cookie).spawn() for name in names]]

@@ -106,7 +106,8 @@ def reduce(mode: str, output: str):
 
 def run(target: Target, log=None) -> dict[str, dict]:
     """The result of each command. A repeated command has its number in the key."""
-    clients, results = Clients(target), {}
+    clients = Clients(target)
+    results = {}
     values = {"$WORK": str(target.work), "$NODE": target.environment["RABBITMQ_NODENAME"], "$AMQP": str(target.port),
               "$PID": (target.work / "pid1").read_text().strip()}
     for line in COMMANDS.read_text().splitlines():

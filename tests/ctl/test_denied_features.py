@@ -38,7 +38,8 @@ class DeniedFeatures(NodeTest):
                 self.connect().channel().queue_declare("refused", **options)
 
     def check_prefetch(self):
-        connection, received = self.connect(), []
+        connection = self.connect()
+        received = []
         channel = connection.channel()
         channel.confirm_delivery()
         channel.queue_declare("jobs", durable=True)
@@ -52,7 +53,8 @@ class DeniedFeatures(NodeTest):
 
     def check_amqp10(self):
         client = Client(self.port("amqp"))
-        stream, name = declare(client, "log", "stream"), "rabbitmq:stream-offset-spec"
+        stream = declare(client, "log", "stream")
+        name = "rabbitmq:stream-offset-spec"
         for value, is_applied in ((Described(name, "first"), True), ("first", False)):
             source = client.receiver(stream, filter=symbolic({name: value})).attach.source
             self.assertEqual(bool(source.filter), is_applied)

@@ -12,7 +12,8 @@ from tests.ctl.fixtures import NodeTest
 from tests.support.cluster import TIMEOUT, eventually
 
 NODE = "versus1@localhost"
-RECEIVED, SENT = "x-opt-rabbitmq-received-time", "x-opt-rabbitmq-sent-time"
+RECEIVED = "x-opt-rabbitmq-received-time"
+SENT = "x-opt-rabbitmq-sent-time"
 OWN = pika.BasicProperties(timestamp=1, headers={"timestamp_in_ms": 2, "x-routed-by": "own", "other": 3})
 
 
@@ -57,7 +58,8 @@ class Interceptors(NodeTest):
         new = {it.data: it for it in take(self.client.receiver("/queues/new"), 5)}
         for body in (b"0-9-1", b"1.0", b"mqtt", b"will", b"stomp"):
             with self.subTest(body):
-                headers, annotations = old[body].headers, new[body].annotations
+                headers = old[body].headers
+                annotations = new[body].annotations
                 self.assert_recent(headers["timestamp_in_ms"])
                 self.assertEqual((old[body].timestamp, annotations[RECEIVED]), (headers["timestamp_in_ms"] // 1000, headers["timestamp_in_ms"]))
                 for fields in (headers, annotations):

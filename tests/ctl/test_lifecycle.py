@@ -108,7 +108,8 @@ class Stopped(NodeTest):
         self.assertEqual((data / "notes.txt").read_text(), "mine")
 
     def test_wait_ignores_a_stale_pid_file(self):
-        killed, pid_file = self.start(), str(self.target.work / "pid1")
+        killed = self.start()
+        pid_file = str(self.target.work / "pid1")
         killed.send_signal(signal.SIGKILL)
         killed.wait()
         self.assertIn("no running process", self.ctl("wait", "--timeout", "0", pid_file, status=75))

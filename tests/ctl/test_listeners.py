@@ -52,7 +52,8 @@ class Listeners(NodeTest):
             else:
                 lines += [f"{name.removesuffix('/ssl')}.listeners.{'ssl' if '/' in name else 'tcp'}.1 = 127.0.0.1:{port}"]
         self.configure("\n".join(lines))
-        node, file = self.start(), self.target.work / "plugins"
+        node = self.start()
+        file = self.target.work / "plugins"
 
         def assert_open(*expected: str) -> None:
             self.assertEqual({name for name, port in ports.items() if is_open(port)}, set(expected))
@@ -111,7 +112,8 @@ class Listeners(NodeTest):
 
     def test_other_nodes_learn_the_addresses(self):
         self.configure("stream.listeners.tcp.1 = 127.0.0.1:$(STREAM_PORT)\nstream.advertised_host = 127.0.0.1")
-        work, free = self.target.work, iter({free_port() for _ in range(30)})
+        work = self.target.work
+        free = iter({free_port() for _ in range(30)})
         gossip, peer, stream = ([next(free), next(free)] for _ in range(3))
         self.target.environment |= {"RABBITMQ_ERLANG_COOKIE": secrets.token_hex(32),
                                     "WARREN_CLUSTER__SEEDS": json.dumps([f"127.0.0.1:{port}" for port in gossip])}

@@ -15,10 +15,12 @@ class Recorded(NodeTest):
         self.start()
         self.target.environment["RABBITMQ_NODE_PORT"] = str(self.port("amqp"))
         results = script.run(self.target)
-        recorded, older = record.read("4.2"), record.read("3.10")
+        recorded = record.read("4.2")
+        older = record.read("3.10")
         self.assertEqual(list(results), list(recorded), "commands.txt has changed: run make ctl-recording")
 
-        intended, listed = [], set()
+        intended = []
+        listed = set()
         for difference in tomllib.loads(pathlib.Path(__file__).with_name("intended.toml").read_text())["difference"]:
             for command in difference["commands"]:
                 listed.add(command)

@@ -53,7 +53,8 @@ class Remote(Members):
         self.assertIn("same cookie", self.remote(node, "--erlang-cookie", self.cookie[::-1], "stop", status=69, RABBITMQ_DIST_PORT="25700"))
 
         anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        anonymous.check_hostname, anonymous.verify_mode = False, ssl.CERT_NONE
+        anonymous.check_hostname = False
+        anonymous.verify_mode = ssl.CERT_NONE
         for wrap in (lambda plain: plain, anonymous.wrap_socket):
             with socket.create_connection((self.host, 25700), TIMEOUT) as plain, wrap(plain) as connection:
                 try:

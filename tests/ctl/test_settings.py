@@ -66,7 +66,8 @@ class Settings(NodeTest):
 
     def check_clients(self):
         parameters = pika.ConnectionParameters("127.0.0.1", self.port("amqp"))
-        connection, received = pika.BlockingConnection(parameters), []
+        connection = pika.BlockingConnection(parameters)
+        received = []
         channel = connection.channel()
         channel.confirm_delivery()
         channel.queue_declare("jobs", durable=True, arguments={"x-queue-type": "quorum"})
@@ -111,7 +112,8 @@ class Settings(NodeTest):
         # The virtual host / has nine predeclared exchanges.
         self.configure("cluster_exchange_limit = 10", "[{rabbit, [{default_consumer_prefetch, {true, 2}}]}].")
         self.start(WARREN_STOMP__LISTEN="127.0.0.1:0")
-        connection, received = self.connect(), []
+        connection = self.connect()
+        received = []
         channel = connection.channel()
         channel.confirm_delivery()
         for queue in ("first", "second", "stomp"):
@@ -139,7 +141,8 @@ class Settings(NodeTest):
 
     def test_a_session_of_the_page_ends_at_its_timeout(self):
         self.start(WARREN_HTTP__SESSION_TIMEOUT="2s")
-        port, page = self.port("http"), {"x-warren-page": "1"}
+        port = self.port("http")
+        page = {"x-warren-page": "1"}
 
         def status() -> int:
             return self.request(port, "/api/whoami", **page)[0].status
@@ -173,7 +176,8 @@ class Settings(NodeTest):
         self.configure("event_exchange.vhost = audit")
         self.start()
         self.ctl("set_permissions", "--vhost", "audit", "guest", ".*", ".*", ".*")
-        default, audit = self.connect().channel(), self.connect("audit").channel()
+        default = self.connect().channel()
+        audit = self.connect("audit").channel()
         for channel in (default, audit):
             channel.queue_declare("events", durable=True)
             channel.queue_bind("events", "amq.rabbitmq.event", "user.created")

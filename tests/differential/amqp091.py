@@ -98,7 +98,8 @@ class Amqp091(Connection):
         end = FRAME_HEAD.size + size
         if len(self.buffer) <= end:
             return False
-        payload, self.buffer = self.buffer[FRAME_HEAD.size:end], self.buffer[end + 1:]
+        payload = self.buffer[FRAME_HEAD.size:end]
+        self.buffer = self.buffer[end + 1:]
         channel = self.channels[number]
         if kind == wire.METHOD:
             method, arguments = decode_method(payload)

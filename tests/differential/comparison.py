@@ -39,7 +39,8 @@ class Difference(NamedTuple):
 
     def describe(self) -> str:
         fields = self.fields()
-        sides, shown = (self.reference, self.subject), None
+        sides = (self.reference, self.subject)
+        shown = None
         if fields not in (["events"], ["body"]):
             sides = zip(*[(ours, theirs) for ours, theirs in zip(*sides, strict=True) if ours != theirs], strict=True)
             shown = fields
@@ -113,7 +114,8 @@ def compare(reference: Observations, subject: Observations, after_fault: bool = 
     """The streams that differ, with the counts of the queues last. `after_fault` means that the subject may have changed leaders."""
     differences = []
     for stream in sorted(reference.keys() | subject.keys(), key=lambda name: (name != FAILURE, name.startswith("queue"), name)):
-        ours, theirs = reference.get(stream, []), subject.get(stream, [])
+        ours = reference.get(stream, [])
+        theirs = subject.get(stream, [])
         if after_fault and len(ours) == len(theirs):
             theirs = [without_failover_flag(*pair) for pair in zip(ours, theirs, strict=True)]
         if ours != theirs or stream == FAILURE:

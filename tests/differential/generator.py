@@ -314,7 +314,8 @@ class Generator:
         key = self.pick(*(KEYS if exchange else self.routable))
         if client == "mqtt" or self.sometimes("mqtt", 0.4):
             # Avoids "an empty routing key matches no MQTT subscription".
-            exchange, key = "amq.topic", self.pick(*KEYS[:-1])
+            exchange = "amq.topic"
+            key = self.pick(*KEYS[:-1])
         message = {"exchange": exchange, "routing_key": key, "body": f"m{len(self.steps)}", "count": 1}
         if client in OTHER_PROTOCOLS:
             self.add("publish", client, **message)

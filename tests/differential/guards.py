@@ -54,7 +54,8 @@ def rejecting_quorum_queues(state: State) -> list[Queue]:
 
 
 def admit_publish(step: Step, state: State) -> Step | None:
-    exchange, count = step.arguments["exchange"], step.arguments["count"]
+    exchange = step.arguments["exchange"]
+    count = step.arguments["count"]
     if exchange not in state.exchanges:
         # The error closes the channel. Race: the error and the confirms of a burst.
         if step.client in OTHER_PROTOCOLS or not may_close(step.client, state):

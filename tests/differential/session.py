@@ -106,7 +106,8 @@ class Session:
                 self.recorder.seen[f"queue {queue}"] = [count]
 
     def take_observations(self) -> Observations:
-        seen, self.recorder.seen = self.recorder.seen, {}
+        seen = self.recorder.seen
+        self.recorder.seen = {}
         return seen
 
     def disconnect(self) -> None:

@@ -212,9 +212,13 @@ class State:
         number = self.delivered[source]
         self.delivered[source] += 1
         if kind == "get":
-            client, queue_name, no_ack = step.client, name, step.arguments.get("no_ack", True)
+            client = step.client
+            queue_name = name
+            no_ack = step.arguments.get("no_ack", True)
         elif name in self.consumers:
-            client, queue_name, no_ack = self.consumers[name].client, self.consumers[name].queue, self.consumers[name].no_ack
+            client = self.consumers[name].client
+            queue_name = self.consumers[name].queue
+            no_ack = self.consumers[name].no_ack
         else:
             return
         position = 0

@@ -86,7 +86,8 @@ class Comparison(unittest.TestCase):
         return [difference.signature() for difference in compare(*observations, **options)]
 
     def test_lost_and_reordered_messages_differ(self):
-        first, second = {"body": "1"}, {"body": "2"}
+        first = {"body": "1"}
+        second = {"body": "2"}
         self.assertEqual(self.signatures([first, second], [first, second]), [])
         self.assertEqual(self.signatures([first, second], [first]), ["consumer: events"])
         self.assertEqual(self.signatures([first, second], [second, first]), ["consumer: body"])
@@ -99,7 +100,8 @@ class Comparison(unittest.TestCase):
         self.assertEqual(self.signatures(dead(Typed("l", 1), 5), dead(Typed("I", 1), 5)), ["consumer: headers.x-death.0.count"])
 
     def test_only_a_fault_may_set_the_redelivered_flag(self):
-        new, repeated = [{"body": "1", "redelivered": False}], [{"body": "1", "redelivered": True}]
+        new = [{"body": "1", "redelivered": False}]
+        repeated = [{"body": "1", "redelivered": True}]
         self.assertEqual(self.signatures(new, repeated, after_fault=True), [])
         self.assertEqual(self.signatures(new, repeated), ["consumer: redelivered"])
         self.assertEqual(self.signatures(repeated, new, after_fault=True), ["consumer: redelivered"])

@@ -32,7 +32,8 @@ class Repository:
     """The files of a checkout, without those that Git ignores."""
 
     def __init__(self, root: Path, suites: set[str]) -> None:
-        self.root, self.suites = root, suites
+        self.root = root
+        self.suites = suites
         command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
         listed = subprocess.check_output(command, cwd=root, text=True).split("\0")
         self.files = sorted({name for name in listed if (root / name).is_file()})

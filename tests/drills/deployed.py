@@ -301,7 +301,8 @@ class Safety(OnSites):
         self.assertIn("the limit is 1 ms", self.finish(self.start("handover", "--max-gap", "1ms", "--yes"), 1)[0])
 
     def test_no_shell_reads_a_command(self):
-        file, received = self.here.directory / "commands.toml", self.here.directory / "received"
+        file = self.here.directory / "commands.toml"
+        received = self.here.directory / "received"
         argument = "$(echo {node}); {node} *"
         file.write_text("kill = " + json.dumps(["sh", "-c", 'printf %s "$1" >"$0"; echo no route >&2; exit 3', str(received), argument]))
         self.assertIn("no route", self.finish(self.start("kill-leader", "--commands", file, "--yes"), 1)[1])

@@ -17,7 +17,8 @@ from tests.support.cluster import TIMEOUT, WARREN, eventually
 ADDRESSES = [f"192.168.1.{number}" for number in range(11, 17)]
 # The address of the test itself on the machines' bridge.
 OPERATOR = "192.168.1.254"
-USER, PASSWORD = "admin", "drill-password"
+USER = "admin"
+PASSWORD = "drill-password"
 AUTHORITIES = "/etc/warren/secrets/authority.pem"
 
 # The machines have no sshd, sudo or nft, so this enters their namespaces instead. It records each command.
@@ -33,7 +34,9 @@ class Site:
     """A cluster whose nodes are named node-1 to node-3."""
 
     def __init__(self, name: str, machines: list[Machine], directory: pathlib.Path):
-        self.name, self.directory, self.secret = name, directory, secrets.token_urlsafe(33)
+        self.name = name
+        self.directory = directory
+        self.secret = secrets.token_urlsafe(33)
         self.machines = {f"node-{number}": machine for number, machine in enumerate(machines, 1)}
         self.urls = [f"https://{machine.address}:15672" for machine in machines]
         self.uris = [f"amqp://{USER}:{PASSWORD}@{machine.address}" for machine in machines]
@@ -43,7 +46,8 @@ class Site:
         }
 
     def install(self, node: str) -> None:
-        machine, files = self.machines[node], ("authority.pem", "server.pem", "server-key.pem")
+        machine = self.machines[node]
+        files = ("authority.pem", "server.pem", "server-key.pem")
         for file in (os.environ["PACKAGE"], *(self.directory / name for name in files)):
             shutil.copy(file, machine.root / "root")
         (machine.root / "root/secret").write_text(self.secret)

@@ -24,7 +24,9 @@ def secret(name: str, data: dict[str, str]) -> str:
 class Chart(Case):
     def check_inside_and_outside(self, file: str, name: str, secrets: tuple[str, str], outside_brokers: list[str]) -> None:
         """Runs clients with TLS in both networks at the same time. `secrets` names the credentials and the certificate."""
-        directory, login, domain = self.network.directory / "tls", ("shop", "existing"), f"{name}-nodes.{NAMESPACE}.svc"
+        directory = self.network.directory / "tls"
+        login = ("shop", "existing")
+        domain = f"{name}-nodes.{NAMESPACE}.svc"
         certificates.create(directory, f"*.{domain}", "*.example.com", "localhost")
         manifest = (RENDERED / file).read_text()
         manifest += secret(secrets[0], {"user": login[0], "password": login[1], "secret": os.urandom(22).hex()})
@@ -107,7 +109,8 @@ class Chart(Case):
         self.assertEqual(api(cluster.pods[0], "archive", login)["url"], "s3://shop/warren")
 
     def test_values_take_effect(self):
-        directory, login = self.network.directory / "tls", ("shop", "existing")
+        directory = self.network.directory / "tls"
+        login = ("shop", "existing")
         tls = certificates.create(directory)
         secrets = secret("credentials", {"user": login[0], "password": login[1], "secret": os.urandom(22).hex()})
         secrets += secret("certificate", {"tls.crt": (directory / "server.pem").read_text(), "tls.key": (directory / "server-key.pem").read_text()})

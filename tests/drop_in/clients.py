@@ -75,7 +75,8 @@ def kafka(target: Target, port: int) -> list[str]:
     config = {"bootstrap.servers": target.address(port), "security.protocol": "SASL_SSL" if target.authority else "SASL_PLAINTEXT",
               "sasl.mechanism": "PLAIN", "sasl.username": target.login[0], "sasl.password": target.login[1]}
     config |= {"ssl.ca.location": target.authority} if target.authority else {}
-    admin, producer = AdminClient(config), confluent_kafka.Producer(config)
+    admin = AdminClient(config)
+    producer = confluent_kafka.Producer(config)
     admin.create_topics([NewTopic(f"{NAME}-topic", 6)], request_timeout=TIMEOUT)[f"{NAME}-topic"].result()
     for partition in range(6):
         producer.produce(f"{NAME}-topic", b"hello", partition=partition)
@@ -103,7 +104,8 @@ async def stream(target: Target, port: int) -> None:
 
 
 def mqtt(target: Target, port: int, transport: str = "tcp") -> None:
-    client, received = paho.mqtt.client.Client(paho.mqtt.client.CallbackAPIVersion.VERSION2, transport=transport), queue.Queue()
+    client = paho.mqtt.client.Client(paho.mqtt.client.CallbackAPIVersion.VERSION2, transport=transport)
+    received = queue.Queue()
     client.username_pw_set(*target.login)
     # Paho always sends an origin, and the Compose file allows only this one.
     client.ws_set_options("/ws", {"Origin": "http://localhost:8080"})
@@ -119,7 +121,9 @@ def mqtt(target: Target, port: int, transport: str = "tcp") -> None:
 
 
 def plain_stomp(target: Target, port: int) -> None:
-    connection, listener, received = stomp.Connection12([(target.host, port)], vhost="/"), stomp.ConnectionListener(), queue.Queue()
+    connection = stomp.Connection12([(target.host, port)], vhost="/")
+    listener = stomp.ConnectionListener()
+    received = queue.Queue()
     if target.authority:
         connection.set_ssl([(target.host, port)], ca_certs=target.authority)
     listener.on_message = lambda frame: received.put(frame.body)
@@ -147,7 +151,8 @@ def web_stomp(target: Target, port: int) -> None:
 
 def web_amqp(target: Target, port: int) -> None:
     """Only exchanges the protocol headers."""
-    socket, header = open_websocket(target, port, "amqp"), b"AMQP\3\1\0\0"
+    socket = open_websocket(target, port, "amqp")
+    header = b"AMQP\3\1\0\0"
     socket.send_binary(header)
     assert socket.recv().startswith(header)
     socket.close()

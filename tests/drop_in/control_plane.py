@@ -113,7 +113,9 @@ class ControlPlane(unittest.TestCase):
 
     def check_rollout(self, script: str, policy: str, directory: pathlib.Path = REPOSITORY) -> None:
         """The script must replace the pods one at a time, each after the previous one is ready, and keep volumes and Secrets."""
-        pods, claims, secret = self.ids(), self.ids("pvc"), self.objects("secrets")["warren"]["data"]
+        pods = self.ids()
+        claims = self.ids("pvc")
+        secret = self.objects("secrets")["warren"]["data"]
         self.shell(script, directory)
         for pod in sorted(pods, reverse=True):
             self.await_pod(pod, replaces=pods[pod])

@@ -13,8 +13,11 @@ class Controller:
     """A machine with the configuration directory and the volumes of the service."""
 
     def __init__(self, host: Host):
-        self.host, directory = host, host.network.directory / host.hostname
-        self.config, self.data, self.logs = directory / "config", directory / "data", directory / "logs"
+        self.host = host
+        directory = host.network.directory / host.hostname
+        self.config = directory / "config"
+        self.data = directory / "data"
+        self.logs = directory / "logs"
         shutil.copytree(HERE / "setups/kolla", self.config)
 
     def run(self, *command: str, **environment: str) -> Container:

@@ -16,7 +16,8 @@ class Compose(Case):
 
     def test_variables_scripts_and_a_named_volume(self):
         project = self.compose("variables").up()
-        broker, shop = project["broker"], {"login": ("shop", "123456"), "virtual_host": "sales"}
+        broker = project["broker"]
+        shop = {"login": ("shop", "123456"), "virtual_host": "sales"}
         self.assertEqual(broker.user(), 999)
         self.pass_message(broker, **shop)
         self.assert_refused(broker)
@@ -37,7 +38,8 @@ class Compose(Case):
 
     @warren_only
     def test_bitnamis_variables_and_volumes(self):
-        project, login = self.compose("bitnami").up(), ("ops", "typed")
+        project = self.compose("bitnami").up()
+        login = ("ops", "typed")
         self.wait_for_cluster(project.containers.values(), login)
         self.assertEqual([user["name"] for user in api(project["joining"], "users", login)], ["ops"])
         publish(project["stats"], "orders", b"kept", login=login)
@@ -73,7 +75,8 @@ class Compose(Case):
 
     def test_the_keys_of_rabbitmq_conf(self):
         project = self.compose("tuned").up()
-        broker, admin = project["broker"], {"login": ("admin", "tuned"), "port": 5680}
+        broker = project["broker"]
+        admin = {"login": ("admin", "tuned"), "port": 5680}
         self.pass_message(broker, **admin)
         self.assert_refused(broker, login=("operator", "local"), port=5680)
         with connect(broker, **admin) as connection:
@@ -115,7 +118,8 @@ class Compose(Case):
     @warren_only
     def test_other_plugins_and_recent_keys(self):
         project = self.compose("plugins").up()
-        broker, device = project["broker"], ("device", "sensor")
+        broker = project["broker"]
+        device = ("device", "sensor")
         self.pass_message(broker, login=device)
         with channel(broker, login=device) as opened:
             opened.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "fanout"})

@@ -12,7 +12,8 @@ class Kolla(Case):
         self.controller = Controller(self.network.add_host("control-1"))
 
     def test_a_node_starts_with_its_files_and_reports_their_changes(self):
-        config, authority = self.controller.config, (REPOSITORY / "security/tls/fixtures/root.pem").read_text()
+        config = self.controller.config
+        authority = (REPOSITORY / "security/tls/fixtures/root.pem").read_text()
         (config / "rabbitmq.conf").write_text("load_definitions = /etc/rabbitmq/definitions.json\n")
         (config / "enabled_plugins").write_text("[rabbitmq_management].\n")
         (config / "ca-certificates").mkdir()

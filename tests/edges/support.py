@@ -9,7 +9,8 @@ from tests.support.cluster import CONNECTION_ERRORS, PERSISTENT, Cluster, Node, 
 from tests.support.processes import check_no_panic, cpu_seconds
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-I64_MAX, U64_MAX = 2**63 - 1, 2**64 - 1
+I64_MAX = 2**63 - 1
+U64_MAX = 2**64 - 1
 # The ends of the integer types that TOML and AMQP can carry, and their neighbours.
 INTEGERS = (-1, 0, 1, 255, 256, 2**16 - 1, 2**16, 2**31 - 1, 2**31, 2**32 - 1, 2**32, I64_MAX)
 # The part of a core that an idle node may use. A busy loop takes more even on a machine with much other work.

@@ -33,7 +33,8 @@ def record(java):
 
 
 def cases(java, pattern=".*"):
-    recorded, intended = json.loads(RECORDING.read_text()), tomllib.loads((HERE / "intended.toml").read_text())
+    recorded = json.loads(RECORDING.read_text())
+    intended = tomllib.loads((HERE / "intended.toml").read_text())
     with Cluster() as cluster:
         results = run_cases(java, [node.port for node in cluster.nodes], pattern)
         if pattern == ".*":

@@ -24,7 +24,10 @@ class ApacheKafka:
 
     def __init__(self, *settings: str, nodes: int = 3, options=SERVER_JVM, listeners: list[str] | None = None,
                  pom: pathlib.Path | None = None):
-        self.settings, self.count, self.options, self.listeners = settings, nodes, options, listeners
+        self.settings = settings
+        self.count = nodes
+        self.options = options
+        self.listeners = listeners
         self.pom = pom
         self.processes: list[subprocess.Popen] = []
 

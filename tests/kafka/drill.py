@@ -20,7 +20,8 @@ from tests.kafka.history import History, Outcome, Record, Transaction, check
 from tests.support import machines
 from tests.support.cluster import TIMEOUT, Node, eventually
 
-PORT, PARTITIONS = 9092, 3
+PORT = 9092
+PARTITIONS = 3
 # Each group copies the topic `plain` to the topic that has the name of its protocol.
 PROTOCOLS = ("classic", "consumer")
 TOPICS = ("plain", "ledger", *PROTOCOLS)
@@ -67,8 +68,11 @@ class Workload:
     """Each method is one client, and runs on a thread of its own."""
 
     def __init__(self, nodes: Nodes, seed: int):
-        self.nodes, self.seed, self.history = nodes, seed, History(copies=dict.fromkeys(PROTOCOLS, "plain"))
-        self.writers_stop, self.readers_stop = threading.Event(), threading.Event()
+        self.nodes = nodes
+        self.seed = seed
+        self.history = History(copies=dict.fromkeys(PROTOCOLS, "plain"))
+        self.writers_stop = threading.Event()
+        self.readers_stop = threading.Event()
         self.errors: collections.Counter = collections.Counter()
 
     def produce(self, name: str) -> None:
@@ -99,7 +103,8 @@ class Workload:
 
     def transact(self, name: str) -> None:
         """Commits, aborts or abandons transactions over all partitions."""
-        chance, producer = random.Random(f"{self.seed} {name}"), self.transactional(name)
+        chance = random.Random(f"{self.seed} {name}")
+        producer = self.transactional(name)
         for number in itertools.takewhile(lambda _: not self.writers_stop.wait(PAUSE), itertools.count()):
             transaction = Transaction([f"{name}.{number}.{partition}" for partition in range(PARTITIONS)])
             self.history.transactions.append(transaction)
@@ -222,7 +227,8 @@ def disturb(nodes: Nodes, workload: Workload, clients: list, faults: int) -> Non
     for number, kind in zip(range(faults), itertools.cycle(machines.FAULTS)):
         wait_for_progress()
         leader = coordinator(nodes)
-        victim, seconds = leader if number < len(machines.FAULTS) else chance.choice(nodes.nodes), chance.uniform(1, 9)
+        victim = leader if number < len(machines.FAULTS) else chance.choice(nodes.nodes)
+        seconds = chance.uniform(1, 9)
         print(f"{kind} {victim.name}{' (the coordinator)' * (victim is leader)} for {seconds:.1f} s", flush=True)
         with nodes.fault(kind, victim):
             time.sleep(seconds)
@@ -231,7 +237,8 @@ def disturb(nodes: Nodes, workload: Workload, clients: list, faults: int) -> Non
 
 
 def run(nodes: Nodes, seed: int, faults: int) -> Workload:
-    admin, workload = AdminClient(nodes.config({"socket.timeout.ms": 60_000})), Workload(nodes, seed)
+    admin = AdminClient(nodes.config({"socket.timeout.ms": 60_000}))
+    workload = Workload(nodes, seed)
     eventually("advertised", lambda: len(admin.list_topics(timeout=TIMEOUT).brokers) == len(nodes.nodes))
     for created in admin.create_topics([NewTopic(topic, PARTITIONS, len(nodes.nodes)) for topic in TOPICS]).values():
         created.result()
@@ -267,7 +274,8 @@ def main() -> int:
         sys.exit("the drill needs network namespaces, which this system does not allow")
     with Nodes("policy = []") as nodes:
         workload = run(nodes, options.seed, options.faults)
-    history, violations = workload.history, check(workload.history)
+    history = workload.history
+    violations = check(workload.history)
     outcomes = collections.Counter(transaction.outcome.name.lower() for transaction in history.transactions)
     print(f"{len(history.acknowledged)} acknowledged records, {len(history.final)} stored; transactions: {dict(outcomes)}")
     print(f"{sum(record.offset is None for record in history.acknowledged)} acknowledgements without an offset, "

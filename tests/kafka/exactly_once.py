@@ -33,7 +33,8 @@ class ExactlyOnce(unittest.TestCase):
     def follow(self, topic: str):
         """Returns a function that waits for this many committed records, and returns all as keys and values."""
         config = self.cluster.config({"group.id": "unused", "enable.auto.commit": False})
-        consumer, seen = self.enterContext(contextlib.closing(Consumer(config))), []
+        consumer = self.enterContext(contextlib.closing(Consumer(config)))
+        seen = []
         consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
 
         def has(count: int) -> list | None:
@@ -50,7 +51,9 @@ class ExactlyOnce(unittest.TestCase):
         return [line.split() for line in output.splitlines() if line.strip()]
 
     def test_kafka_streams_counts_each_word_once(self):
-        cluster, chance, words = self.cluster, random.Random(1), collections.Counter()
+        cluster = self.cluster
+        chance = random.Random(1)
+        words = collections.Counter()
         cluster.create("lines", PARTITIONS)
         cluster.create("counts", PARTITIONS)
 

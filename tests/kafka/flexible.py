@@ -84,13 +84,19 @@ def describe(client: wire.Client, topics: list[str], limit: int = 2000, cursor: 
     it = call(client, 75, 0, items([text(topic) + END for topic in topics]) + int32(limit) + start)
 
     def partition() -> int:
-        _, index, _ = it.number(2), it.number(), it.read(8)
+        _ = it.number(2)
+        index = it.number()
+        _ = it.read(8)
         for _ in range(5):
             it.numbers()
         return index
 
     def topic() -> tuple:
-        error, name, _, indexes, _ = it.number(2), it.text(), it.read(17), it.structures(partition), it.number()
+        error = it.number(2)
+        name = it.text()
+        _ = it.read(17)
+        indexes = it.structures(partition)
+        _ = it.number()
         return name, error, indexes
 
     return it.structures(topic), (it.text(), it.number()) if it.number(1) > 0 else None

@@ -76,7 +76,8 @@ class KafkaCluster(Cluster):
 
     def produce(self, topic: str, records: list[dict], config: dict | None = None) -> list:
         """Sends records, given as arguments of `Producer.produce`. Returns the reports, or raises the first error."""
-        producer, reports = Producer(self.config(config)), []
+        producer = Producer(self.config(config))
+        reports = []
         for record in records:
             producer.produce(topic, on_delivery=lambda _, message: reports.append(message), **record)
         if producer.flush(TIMEOUT):
@@ -112,7 +113,8 @@ def read_to_end(config: dict, topic: str, offset: int = -2) -> list:
 
 def poll(consumer: Consumer, count: int) -> list:
     """Waits for this many records, and raises the first error."""
-    records, deadline = [], time.monotonic() + TIMEOUT
+    records = []
+    deadline = time.monotonic() + TIMEOUT
     while len(records) < count:
         if time.monotonic() > deadline:
             raise TimeoutError(f"only {len(records)} of {count} records arrived")

@@ -58,7 +58,8 @@ def check(history: History) -> dict[str, list]:
     found["acknowledgement without an offset"] = [
         record for record in history.acknowledged if record.offset is None and record.value not in history.inferred]
     found["duplicate"] = [key for key, count in final.items() if count > 1]
-    values, offsets = collections.defaultdict(set), collections.defaultdict(set)
+    values = collections.defaultdict(set)
+    offsets = collections.defaultdict(set)
     for record in read + [record for record in history.acknowledged if record.offset is not None]:
         values[record[:3]].add(record.value)
         offsets[record.topic, record.value].add(record[1:3])

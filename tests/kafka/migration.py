@@ -108,7 +108,8 @@ class Migration(unittest.TestCase):
 
     def fill_special_topics(self) -> None:
         """Creates logs that start within a batch, are empty beyond offset 0, have gaps, or have the broker's timestamps."""
-        kafka, hour_ago = self.kafka, int(time.time() - 3600) * 1000
+        kafka = self.kafka
+        hour_ago = int(time.time() - 3600) * 1000
         create(kafka, "trimmed", 2)
         records = [{"partition": index % 2, "value": str(index), "timestamp": hour_ago - index} for index in range(20)]
         produce(kafka, "trimmed", records, {"compression.type": "lz4"})
@@ -124,7 +125,8 @@ class Migration(unittest.TestCase):
         eventually("compacted", lambda: [record[1] for record in contents(kafka, "compacted")[1]] == [2, 4, 5, 6])
 
     def test_a_group_continues_without_a_gap_or_a_repeat_after_a_migration_under_load(self):
-        kafka, warren = self.kafka, self.warren
+        kafka = self.kafka
+        warren = self.warren
         selection = ("--exclude-topics", "guard.*|ignored", "--exclude-groups", "guard-.*")
         create(kafka, "orders", 3)
         create(kafka, "ignored")
@@ -138,7 +140,8 @@ class Migration(unittest.TestCase):
             self.wait_for_output(first, ", lag ")
             first.kill()
             # Two migrations compete from here on.
-            follower, rival = self.start(*selection), self.start(*selection)
+            follower = self.start(*selection)
+            rival = self.start(*selection)
             self.wait_for_growth(follower, "orders")
             self.wait(follower, "committed", lambda: offsets(warren, "archive", "trimmed") == [(7, "checked")])
             # librdkafka may not find the partition's leader once a broker has been killed.
@@ -200,7 +203,9 @@ class Migration(unittest.TestCase):
         self.assertEqual(sorted(record.value() for record in before + after), sorted([*load.values, b"first on Warren"]))
 
     def test_foreign_records_a_group_that_has_moved_and_a_difference_fail_the_cut_over(self):
-        kafka, warren, records = self.kafka, self.warren, [{"value": str(index)} for index in range(5)]
+        kafka = self.kafka
+        warren = self.warren
+        records = [{"value": str(index)} for index in range(5)]
         for topic in ("guard-used", "guard-written", "guard-cut", "guard-good"):
             create(kafka, topic, config={"retention.ms": "1000000" if topic == "guard-used" else "-1"})
             produce(kafka, topic, records)
@@ -244,7 +249,8 @@ class Migration(unittest.TestCase):
         self.assertIn("a quota limits the rate of fetches", output)
 
     def test_unsuitable_addresses_and_options_are_explained(self):
-        kafka, warren = f"kafka://{self.kafka.bootstrap}", f"kafka://{self.warren.bootstrap}"
+        kafka = f"kafka://{self.kafka.bootstrap}"
+        warren = f"kafka://{self.warren.bootstrap}"
         for arguments, status, expected in [
             ([self.source.replace("p%40ss", "wrong")], 1, "the login failed"),
             ([self.source.replace("512", "256")], 1, "the listener offers SCRAM-SHA-512"),

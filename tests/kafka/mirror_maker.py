@@ -27,7 +27,8 @@ class MirrorMaker(unittest.TestCase):
 
     def start(self, source: str, *settings: str) -> None:
         """Starts MirrorMaker. `source` is its name for the Kafka cluster."""
-        directory, target = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), f"{source}_warren"
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        target = f"{source}_warren"
         lines = [f"clusters={source},{target}", f"{source}.bootstrap.servers={self.kafka.bootstrap}",
                  f"{target}.bootstrap.servers={self.warren.bootstrap}", f"{source}->{target}.enabled=true", *settings]
         (directory / "mm2.properties").write_text("\n".join(lines))
@@ -74,7 +75,8 @@ class MirrorMaker(unittest.TestCase):
         for topic in ("old.orders", "old.existing"):
             self.wait(f"configured: {topic}", lambda: CONFIGS.items() <= configs(self.warren.admin, topic).items())
 
-        partition, committed = read[-1].partition(), read[-1].offset() + 1
+        partition = read[-1].partition()
+        committed = read[-1].offset() + 1
         key = wire.string("billing") + wire.string("old.orders") + struct.pack(">i", partition)
         values = self.wait("checkpointed", lambda: [it[4] for it in self.copy("old.checkpoints.internal") if it[3] == key])
         _, upstream, downstream = struct.unpack_from(">hqq", values[-1])

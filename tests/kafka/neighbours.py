@@ -108,7 +108,8 @@ def measure(case: noise.Case, options: argparse.Namespace) -> list[str]:
             cluster.put("/api/vhost-limits/%2F/max-publish-rate", {"value": options.quota})
         running = [pool.submit(make_noise, case, target) for _ in range(case.processes)]
         barrier.wait(TIMEOUT)
-        latencies, end = [], time.monotonic() + options.seconds
+        latencies = []
+        end = time.monotonic() + options.seconds
         while time.monotonic() < end or not all(it.done() for it in running):
             latencies.append(publish())
             time.sleep(max(0, INTERVAL - latencies[-1]))
@@ -140,7 +141,8 @@ def main() -> int:
                 cells = measure(noise.CASES[name], options)
         except Exception:
             traceback.print_exc()
-            cells, status = [*[""] * 6, "failed"], 1
+            cells = [*[""] * 6, "failed"]
+            status = 1
         print(ROW.format(name, *cells), flush=True)
     return status
 

@@ -25,10 +25,13 @@ from tests.stream import wire as stream
 from tests.support.cluster import TIMEOUT, WARREN, Node, eventually
 
 TOPIC = "noise"
-RETAINED_TOPICS, FILTERS = 30_000, 300
+RETAINED_TOPICS = 30_000
+FILTERS = 300
 QUOTA_EXCEEDED = 0x97
 # A batch has 60 MiB, just below the limit for decompression, and less than 100 KiB with gzip.
-RECORDS, RECORD_BYTES, GZIP = 960, 64 << 10, 1
+RECORDS = 960
+RECORD_BYTES = 64 << 10
+GZIP = 1
 BATCHES = 8
 
 
@@ -60,11 +63,14 @@ def repeated(generator: Callable) -> Callable:
 
     @functools.wraps(generator)
     def pattern(target: Target) -> tuple[int, int, float]:
-        began, accepted, refused = time.monotonic(), 0, 0
+        began = time.monotonic()
+        accepted = 0
+        refused = 0
         with contextlib.closing(generator(target)) as steps:
             while (seconds := time.monotonic() - began) < target.seconds:
                 step = next(steps)
-                accepted, refused = accepted + step[0], refused + step[1]
+                accepted = accepted + step[0]
+                refused = refused + step[1]
         return accepted, refused, seconds
 
     return pattern
@@ -243,14 +249,16 @@ def compact(target: Target):
     """Appends batches, and waits until the first has lost records."""
 
     def is_compacted(offset: int) -> bool:
-        head, partition = struct.pack(">iiiib", -1, 0, 1, 1, 0), struct.pack(">qi", offset, 1)
+        head = struct.pack(">iiiib", -1, 0, 1, 1, 0)
+        partition = struct.pack(">qi", offset, 1)
         response = client.on_partition(1, 4, head, TOPIC, partition, skip=4)
         error, base, count = struct.unpack_from(">h24xq49xi", response)
         assert error == 0, f"a fetch failed with the error {error}"
         return (base, count) != (offset, RECORDS)
 
     with target.kafka() as client, target.amqp() as connection:
-        channel, filler = connection.channel(), os.urandom(1 << 20)
+        channel = connection.channel()
+        filler = os.urandom(1 << 20)
         channel.confirm_delivery()
         while True:
             offsets = [append(client, batch) for batch in target.prepared]

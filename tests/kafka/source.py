@@ -48,7 +48,8 @@ def configs(admin: AdminClient, topic: str) -> dict:
 
 def produce(cluster, topic: str, records: list[dict], config: dict | None = None) -> None:
     """Sends records, given as arguments of `Producer.produce`, as one batch per partition."""
-    producer, errors = Producer(client(cluster, {"linger.ms": 10_000, "enable.idempotence": True} | (config or {}))), []
+    producer = Producer(client(cluster, {"linger.ms": 10_000, "enable.idempotence": True} | (config or {})))
+    errors = []
     producer.list_topics(topic, TIMEOUT)
     for record in records:
         producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
@@ -64,7 +65,8 @@ def reader(cluster, more: dict | None = None) -> contextlib.closing:
 
 def drain(consumer: Consumer, partitions: int) -> list:
     """Reads until this many partitions have ended. The consumer needs `enable.partition.eof`."""
-    records, ended = [], set()
+    records = []
+    ended = set()
     while len(ended) < partitions:
         record = consumer.poll(TIMEOUT)
         assert record is not None, f"only the partitions {ended} have ended"
@@ -96,7 +98,10 @@ class Load(threading.Thread):
 
     def __init__(self, kafka: ApacheKafka, topic: str, transactions: bool):
         super().__init__()
-        self.topic, self.transactions, self.values, self.error = topic, transactions, [], None
+        self.topic = topic
+        self.transactions = transactions
+        self.values = []
+        self.error = None
         self.stopping = threading.Event()
         self.producer = Producer(client(kafka, {"transactional.id": topic} if transactions else {"enable.idempotence": True}))
 
@@ -110,7 +115,8 @@ class Load(threading.Thread):
             self.error = error
 
     def send(self, number: int) -> None:
-        values, errors = [f"{number}.{index}".encode() for index in range(12)], []
+        values = [f"{number}.{index}".encode() for index in range(12)]
+        errors = []
         if self.transactions:
             self.producer.begin_transaction()
         for index, value in enumerate(values):

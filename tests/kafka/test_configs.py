@@ -13,8 +13,11 @@ from tests.support import amqp
 from tests.support.cluster import TIMEOUT, eventually
 
 HOUR = 3_600_000
-TOPIC, POLICY, DEFAULT = 1, 3, 5
-SET, DELETE = AlterConfigOpType.SET, AlterConfigOpType.DELETE
+TOPIC = 1
+POLICY = 3
+DEFAULT = 5
+SET = AlterConfigOpType.SET
+DELETE = AlterConfigOpType.DELETE
 
 
 def now() -> int:
@@ -53,7 +56,8 @@ class Configs(unittest.TestCase):
     def test_a_described_configuration_can_be_copied_and_reset(self):
         self.cluster.create("original", config={"segment.ms": "5", "preallocate": "True", "message.format.version": "3.0-IV1"})
         self.cluster.create("copy", 2)
-        before, original = self.describe("copy"), self.describe("original")
+        before = self.describe("copy")
+        original = self.describe("original")
         self.assertEqual((len(before), before["min.insync.replicas"]), (33, ("2", DEFAULT)))
         self.alter("copy", {name: value for name, (value, _) in original.items()})
         self.assertEqual(self.describe("copy"), {name: (value, TOPIC) for name, (value, _) in original.items()})
@@ -77,7 +81,8 @@ class Configs(unittest.TestCase):
     def test_the_brokers_defaults_are_those_of_a_new_topic(self):
         broker = self.describe(str(next(iter(self.cluster.admin.list_topics(timeout=TIMEOUT).brokers))), "broker")
         self.assertEqual(self.client().create("usual", replicas=-1), 0)
-        topic, [partition] = self.describe("usual"), self.cluster.admin.list_topics("usual", TIMEOUT).topics["usual"].partitions.values()
+        topic = self.describe("usual")
+        [partition] = self.cluster.admin.list_topics("usual", TIMEOUT).topics["usual"].partitions.values()
         self.assertEqual(broker["default.replication.factor"][0], str(len(partition.replicas)))
         for default, key in [("min.insync.replicas",) * 2, ("log.retention.ms", "retention.ms"), ("message.max.bytes", "max.message.bytes")]:
             self.assertEqual(broker[default], topic[key])
@@ -101,7 +106,8 @@ class Configs(unittest.TestCase):
 
     def test_timestamps_beyond_the_limits_are_rejected(self):
         self.cluster.create("timely", config={f"message.timestamp.{side}.max.ms": str(HOUR) for side in ("before", "after")})
-        client, invalid = self.client(), KafkaError.INVALID_TIMESTAMP
+        client = self.client()
+        invalid = KafkaError.INVALID_TIMESTAMP
         produce = lambda first, delta=0: client.produce("timely", batch(record(0), record(1, time_delta=delta), times=(first, first)))[0]
         self.assertEqual([produce(-1), produce(now(), -2 * HOUR), produce(now(), 2 * HOUR), produce(now(), HOUR // 2)], [0, invalid, invalid, 0])
         # The first batch has no timestamps.
@@ -116,7 +122,8 @@ class Configs(unittest.TestCase):
 
     def test_batches_are_stored_in_the_topics_codec(self):
         self.cluster.create("packed")
-        client, sent = self.client(), []
+        client = self.client()
+        sent = []
         for code, codec in enumerate(["uncompressed", "gzip", "snappy", "lz4", "zstd"]):
             self.alter("packed", {"compression.type": codec, "compression.zstd.level": "12"})
             for size, original in [(10, "none"), (100_000, "lz4")]:

@@ -20,7 +20,8 @@ from tests.kafka.wire import string
 from tests.support.cluster import LONG_LEASE, NotYet, eventually
 
 HOUR = 3_600_000
-EARLIEST, LATEST = -2, -1
+EARLIEST = -2
+LATEST = -1
 IMPORT_RECORDS = 22000
 
 
@@ -151,7 +152,8 @@ def pending_dead_letters(site, queue):
 
 
 def dead_letters(site, queue):
-    ready, dead = site.drain(queue), []
+    ready = site.drain(queue)
+    dead = []
     eventually("dead-lettered", lambda: dead.extend(site.drain(f"{queue}-dead", "x-first-death-reason")) or len(dead) == 3)
     return ready, sorted(dead)
 

@@ -6,14 +6,16 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from tests.kafka.harness import KafkaCluster, poll
 from tests.support.cluster import TIMEOUT
 
-RECORDS, PARTITIONS = 3_000, 3
+RECORDS = 3_000
+PARTITIONS = 3
 
 
 class Failover(unittest.TestCase):
     def test_every_record_is_read_once_in_order_and_at_its_acknowledged_offset(self):
         with KafkaCluster() as cluster:
             cluster.create("orders", PARTITIONS)
-            leader, acknowledged = cluster.leader("orders"), []
+            leader = cluster.leader("orders")
+            acknowledged = []
             # Small batches keep several requests in flight at the time of the kill.
             producer = Producer(cluster.config({"enable.idempotence": True, "batch.num.messages": 10}))
             consumer = Consumer(cluster.config({"group.id": "unused", "enable.auto.commit": False,

@@ -17,7 +17,10 @@ class Fetcher(wire.Client):
 
     def __init__(self, address: str, topic: str, **defaults):
         super().__init__(address)
-        self.topic, self.defaults, self.session_id, self.epoch = topic, defaults, 0, 0
+        self.topic = topic
+        self.defaults = defaults
+        self.session_id = 0
+        self.epoch = 0
 
     def request(self, name: str, version: int, fields: dict) -> dict:
         codec = Codec(name, version)
@@ -42,7 +45,8 @@ class Fetcher(wire.Client):
         """By partition: the error, or the start, the stable offset, the end and the offsets of the records."""
         response = self.raw(*arguments, **fields)
         assert response["error_code"] == "NONE", response
-        self.session_id, self.epoch = response["session_id"], self.epoch + 1
+        self.session_id = response["session_id"]
+        self.epoch = self.epoch + 1
         return {it["partition_index"]: it["error_code"] if it["error_code"] != "NONE" else (
             it["log_start_offset"], it["last_stable_offset"], it["high_watermark"],
             [record["offset"] for batch in it["records"] for record in batch["records"]],
@@ -110,11 +114,13 @@ class Sessions(unittest.TestCase):
             fetcher.epoch = 1
 
     def test_partitions_take_turns_in_small_responses(self):
-        fetcher, offsets = self.open("turns"), {}
+        fetcher = self.open("turns")
+        offsets = {}
         for partition in (0, 1, 2) * 2:
             self.produce("turns", partition)
         fetcher.epoch = 0
-        served, changed = [], dict.fromkeys(range(3), 0)
+        served = []
+        changed = dict.fromkeys(range(3), 0)
         for _ in range(6):
             changed = {index: it[3][-1] + 1 for index, it in fetcher.next(changed, max_bytes=1).items() if it[3]}
             served += changed
@@ -166,7 +172,8 @@ class Sessions(unittest.TestCase):
         self.cluster.create("failover")
         leader = self.cluster.leader("failover")
         address = self.cluster.address(self.cluster.others(leader)[0])
-        fetcher, producer = self.enterContext(Fetcher(address, "failover")), self.enterContext(wire.Client(address))
+        fetcher = self.enterContext(Fetcher(address, "failover"))
+        producer = self.enterContext(wire.Client(address))
         self.assertEqual(fetcher.next({0: 0}), {0: EMPTY})
         leader.kill()
         self.assertEqual(producer.produce("failover", wire.batch(wire.record(0)))[0], 0)

@@ -27,7 +27,10 @@ class Member:
         config = {"group.id": group, "group.protocol": protocol, "auto.offset.reset": "earliest",
                   "enable.auto.commit": False, "fetch.wait.max.ms": 100}
         config |= {"heartbeat.interval.ms": 300} if protocol == "classic" else {}
-        self.consumer, self.values, self.errors, self.revocations = Consumer(cluster.config(config | more)), [], [], 0
+        self.consumer = Consumer(cluster.config(config | more))
+        self.values = []
+        self.errors = []
+        self.revocations = 0
         self.consumer.subscribe([topic], on_revoke=self.revoked)
 
     def revoked(self, *_) -> None:
@@ -105,7 +108,8 @@ class Groups(unittest.TestCase):
             producer.produce("orders", **record)
         self.assertEqual(producer.flush(TIMEOUT), 0)
 
-        victim, revocations = coordinator(cluster), [member.revocations for member in self.members]
+        victim = coordinator(cluster)
+        revocations = [member.revocations for member in self.members]
         victim.kill()
         self.addCleanup(cluster.restart, victim)
         retried(producer.commit_transaction)
@@ -121,7 +125,8 @@ class Groups(unittest.TestCase):
         self.wait("read", lambda: all(values(*members) == list(range(120)) for members in groups.values()))
 
     def test_groups_are_listed_described_reset_and_deleted(self):
-        cluster, admin = self.cluster, self.cluster.admin
+        cluster = self.cluster
+        admin = self.cluster.admin
         cluster.create("audit", 2)
         cluster.produce("audit", records(range(6), 2))
         names = [f"audit-by-{protocol}" for protocol in PROTOCOLS]

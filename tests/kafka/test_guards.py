@@ -27,7 +27,8 @@ class Guards(unittest.TestCase):
         service = cls.enterClassContext(Service())
         urls = (f"auth-http.{name}-url='{service.url}/{name}'" for name in ("user", "vhost", "resource", "topic"))
         cls.cluster = cls.enterClassContext(KafkaCluster('auth.backends=["internal", "http"]', *urls, LONG_LEASE, nodes=1))
-        cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
+        cls.node = cls.cluster.nodes[0]
+        cls.admin = cls.cluster.admin
 
     def channel(self, user="guest", secret="guest"):
         return self.enterContext(self.node.channel(confirm=True, credentials=pika.PlainCredentials(user, secret)))
@@ -62,7 +63,8 @@ class Guards(unittest.TestCase):
         channel.queue_bind("devices", "amq.topic", "device.#")
 
         def produce(keys):
-            producer, errors = Producer(self.cluster.config(sasl("web", password("web")) | {"linger.ms": 30_000})), set()
+            producer = Producer(self.cluster.config(sasl("web", password("web")) | {"linger.ms": 30_000}))
+            errors = set()
             producer.list_topics("amq.exchange.amq.topic", TIMEOUT)
             for key in keys:
                 producer.produce("amq.exchange.amq.topic", b"v", f"device.{key}",
@@ -125,7 +127,8 @@ class Guards(unittest.TestCase):
     def test_repeated_items_are_answered_once(self):
         self.cluster.create("repeated")
         self.commit("repeater", "repeated", "m" * 4000)
-        zero, name = struct.pack(">i", 0), string("repeated")
+        zero = struct.pack(">i", 0)
+        name = string("repeated")
         with Client(self.cluster.bootstrap) as client:
             for key, version, request in (
                 (9, 1, lambda n: string("repeater") + array(*[name + array(*[zero] * n)] * n)),

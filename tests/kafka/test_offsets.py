@@ -22,7 +22,13 @@ pattern = "coordinator"
 mode = "mirror"
 mirror = { replicas = 1 }
 """
-FETCH, OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, JOIN, HEARTBEAT, SYNC = 1, 8, 9, 10, 11, 12, 14
+FETCH = 1
+OFFSET_COMMIT = 8
+OFFSET_FETCH = 9
+FIND_COORDINATOR = 10
+JOIN = 11
+HEARTBEAT = 12
+SYNC = 14
 
 
 def offsets(cluster: KafkaCluster, group: str) -> dict:
@@ -39,7 +45,8 @@ def alter(cluster: KafkaCluster, group: str, topic: str, wanted: dict) -> None:
 
 class Outage(unittest.TestCase):
     def test_groups_keep_their_offsets_when_the_coordinator_dies_with_the_only_replica_of_partitions(self):
-        cluster, partitions = self.enterContext(KafkaCluster('cluster.lease="3s"', STREAM_LISTENER)), range(6)
+        cluster = self.enterContext(KafkaCluster('cluster.lease="3s"', STREAM_LISTENER))
+        partitions = range(6)
         everywhere = lambda offset: dict.fromkeys(partitions, offset)
         with wire.Client(cluster.address(cluster.nodes[0])) as client:
             self.assertEqual(client.create("clicks", 6, 1), 0)
@@ -97,7 +104,8 @@ class Outage(unittest.TestCase):
         eventually("written to the streams", lambda: in_streams() == expected)
 
     def test_a_restore_succeeds_while_the_coordinator_is_down(self):
-        cluster, backup = self.enterContext(KafkaCluster('cluster.lease="3s"')), self.enterContext(tempfile.TemporaryDirectory())
+        cluster = self.enterContext(KafkaCluster('cluster.lease="3s"'))
+        backup = self.enterContext(tempfile.TemporaryDirectory())
         cluster.nodes[0].apply(SINGLE_COORDINATOR)
         cluster.create("saved")
         alter(cluster, "saver", "saved", {0: 0})
@@ -146,7 +154,8 @@ class OneNode(unittest.TestCase):
 
     def test_a_heartbeat_behind_a_slow_request_keeps_its_session(self):
         self.cluster.create("quiet")
-        client, blob = self.client, lambda data: struct.pack(">i", len(data)) + data
+        client = self.client
+        blob = lambda data: struct.pack(">i", len(data)) + data
         protocols = string("tasks") + array(string("any") + blob(b""))
         joined = client.call(JOIN, 1, string("patient") + struct.pack(">ii", 6000, 6000) + string("") + protocols)
         leader = joined[6 + len(string("any")):]
@@ -164,7 +173,8 @@ class OneNode(unittest.TestCase):
         self.assertEqual(self.committed("patient", "quiet")[0], 1)
 
     def test_a_running_coordinator_finds_restored_offsets(self):
-        cluster, backup = self.cluster, self.enterContext(tempfile.TemporaryDirectory())
+        cluster = self.cluster
+        backup = self.enterContext(tempfile.TemporaryDirectory())
         cluster.create("saved", 2)
         cluster.produce("saved", [{"value": "x", "partition": it} for it in (0, 1)])
         alter(cluster, "saver", "saved", {0: 1, 1: 0})
@@ -175,7 +185,9 @@ class OneNode(unittest.TestCase):
         self.assertEqual(offsets(cluster, "saver"), {0: 1, 1: 0})
 
     def test_partitions_keep_their_numbers_while_others_are_deleted_and_restored(self):
-        cluster, node, backup = self.cluster, self.cluster.nodes[0], self.enterContext(tempfile.TemporaryDirectory())
+        cluster = self.cluster
+        node = self.cluster.nodes[0]
+        backup = self.enterContext(tempfile.TemporaryDirectory())
 
         def check(*present: int) -> None:
             listed = cluster.admin.list_topics("holes", TIMEOUT).topics["holes"].partitions

@@ -86,7 +86,8 @@ class Quotas(unittest.TestCase):
         self.cluster.put("/api/users/capped", {"password": "guest", "tags": ""})
         self.cluster.put("/api/permissions/other/capped", {"configure": ".*", "write": ".*", "read": ".*"})
         self.limit({"max-publish-rate": 0}, "/api/user-limits/capped")
-        channel, reasons = self.channel(1, "other", "capped"), []
+        channel = self.channel(1, "other", "capped")
+        reasons = []
         channel.queue_declare("capped", durable=True)
         unconfirmed = channel.connection.channel()
         channel.connection.add_on_connection_blocked_callback(lambda _, frame: reasons.append(frame.method.reason))
@@ -105,7 +106,8 @@ class StoredBytes(unittest.TestCase):
         cluster = self.enterContext(KafkaCluster())
         cluster.put("/api/vhosts/full", {})
         cluster.put("/api/definitions", {"vhosts": [{"name": "full", "limits": {"max-stored-bytes": 100_000}}]}, "POST")
-        leader, survivor = cluster.nodes[0], cluster.nodes[1]
+        leader = cluster.nodes[0]
+        survivor = cluster.nodes[1]
         usage = lambda: survivor.get("/api/vhost-limits/full")[0].get("usage", {}).get("max-stored-bytes", -1)
         eventually("in force", lambda: usage() == 0)
         with pika.BlockingConnection(leader.parameters(virtual_host="full")) as connection:

@@ -34,7 +34,8 @@ class Server(unittest.TestCase):
         cls.cluster = cls.enterClassContext(KafkaCluster(
             "kafka.tls-listen=127.0.0.1:0", *cls.authority.node_settings(),
             "kafka.auto-create-topics=true", "kafka.default-partitions=2"))
-        cls.node, cls.admin = cls.cluster.nodes[0], cls.cluster.admin
+        cls.node = cls.cluster.nodes[0]
+        cls.admin = cls.cluster.admin
 
     def channel(self):
         return self.enterContext(self.node.channel(confirm=True))
@@ -134,7 +135,8 @@ class Server(unittest.TestCase):
         for topic in ("in", "out", "hidden"):
             self.cluster.create(topic)
         self.cluster.add_user("worker", configure="^$", write="^out$", read="^in$")
-        admin, denied = AdminClient(self.cluster.config(sasl("worker"))), KafkaError.TOPIC_AUTHORIZATION_FAILED
+        admin = AdminClient(self.cluster.config(sasl("worker")))
+        denied = KafkaError.TOPIC_AUTHORIZATION_FAILED
         self.assertEqual(set(admin.list_topics(timeout=TIMEOUT).topics), {"in", "out"})
         self.cluster.produce("out", [{"value": "x"}], sasl("worker"))
         resource = lambda name: ConfigResource("topic", name, incremental_configs=[

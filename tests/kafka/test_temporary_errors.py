@@ -22,7 +22,8 @@ from tests.mqtt.client import Disconnected
 from tests.stream import wire as stream
 from tests.support.cluster import TIMEOUT, eventually, freeze, in_background, in_sync
 
-REQUEST_TIMED_OUT, STREAM_NOT_AVAILABLE = 7, 6
+REQUEST_TIMED_OUT = 7
+STREAM_NOT_AVAILABLE = 6
 TRANSACTIONAL = 0x10
 CONNECT = {"client.id": "connect-shared-admin"}
 

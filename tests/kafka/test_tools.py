@@ -70,7 +70,8 @@ class Tools(unittest.TestCase):
 
         for node, client in zip(self.cluster.nodes, clients, strict=True):
             eventually("measured", lambda: 500_000 < directory(client)["sizes"]["sized", 1] < 550_000)
-            found, holds_single = directory(client), node is self.cluster.leader("single")
+            found = directory(client)
+            holds_single = node is self.cluster.leader("single")
             self.assertTrue(pathlib.Path(found["log_dir"]).is_relative_to(node.directory), found)
             self.assertEqual(found["total_bytes"], shutil.disk_usage(node.directory).total)
             self.assertEqual((found["sizes"]["sized", 0], ("single", 0) in found["sizes"]), (0, holds_single))
@@ -105,13 +106,15 @@ class Tools(unittest.TestCase):
         eventually("aborted", lambda: described(clients[0])["current_txn_start_offset"] == -1)
 
     def test_a_producer_byte_rate_is_the_users_quota(self):
-        admin, user = self.client(1), [{"entity_type": "user", "entity_name": "limited"}]
+        admin = self.client(1)
+        user = [{"entity_type": "user", "entity_name": "limited"}]
         self.cluster.add_user("limited")
         self.cluster.put("/api/user-limits/limited", {"max-connections": 9})
         self.cluster.create("throttled")
         limits = lambda: self.cluster.nodes[2].get("/api/user-limits/limited")[0]["value"]
         described = lambda client: call(client, "DescribeClientQuotas", 1)["entries"]
-        rate, other = {"key": "producer_byte_rate", "value": 1000}, {"key": "consumer_byte_rate", "value": 5}
+        rate = {"key": "producer_byte_rate", "value": 1000}
+        other = {"key": "consumer_byte_rate", "value": 5}
 
         def alter(*operations, entity=user, client=admin, **more) -> set:
             return errors(call(client, "AlterClientQuotas", 1, entries=[{"entity": entity, "ops": operations}], **more))
@@ -124,7 +127,8 @@ class Tools(unittest.TestCase):
         self.assertEqual((alter(rate, other | {"remove": True}), limits()), (set(), {"max-connections": 9, "max-publish-byte-rate": 1000}))
         self.assertIn('Kafka AlterClientQuotas "limited"', self.cluster.nodes[1].log())
 
-        limited, entries = self.client(2, "secret", "limited"), [{"entity": user, "values": [rate]}]
+        limited = self.client(2, "secret", "limited")
+        entries = [{"entity": user, "values": [rate]}]
         self.assertEqual([described(it) for it in (admin, limited, self.client(0, "secret", "app"))], [entries, entries, []])
         self.assertEqual(alter(rate | {"remove": True}, client=limited), {"CLUSTER_AUTHORIZATION_FAILED"})
         data = [{"name": "throttled", "partition_data": [{"index": 0, "records": batch(record(0, bytes(2000)))}]}]
@@ -153,7 +157,8 @@ class Tools(unittest.TestCase):
 
     def test_reauthentication_replaces_the_lifetime_and_the_permissions(self):
         self.cluster.create("renewed")
-        client, expires = self.client(), int(time.time()) + 1000
+        client = self.client()
+        expires = int(time.time()) + 1000
         first = authenticate(client, token("shop", "rabbitmq.write:*/*", expires))
         self.assertAlmostEqual(first["session_lifetime_ms"], 1_000_000, delta=TIMEOUT * 1000)
         self.assertEqual(client.create("forbidden"), 29)
@@ -188,7 +193,8 @@ class Tools(unittest.TestCase):
         retry_with_longer_timers(lambda pace: self.outlive_a_token(scope, 6 * pace))
 
     def outlive_a_token(self, scope: str, seconds: int):
-        issued, user = [], f"renewing-{seconds}"
+        issued = []
+        user = f"renewing-{seconds}"
 
         def issue(_) -> tuple:
             issued.append(int(time.time()) + (600 if issued else seconds))
@@ -201,7 +207,8 @@ class Tools(unittest.TestCase):
             producer.produce("events", "x", on_delivery=lambda error, _: reports.append(error))
             return producer.flush(TIMEOUT) == 0
 
-        reports, problems = [], []
+        reports = []
+        problems = []
         producer = Producer(self.cluster.config({"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER",
                                                  "oauth_cb": issue, "error_cb": problems.append}))
         before = eventually("connected", lambda: produce() and connections())

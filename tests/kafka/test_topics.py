@@ -66,7 +66,8 @@ class Topics(unittest.TestCase):
         self.assertEqual([self.client.delete("twice", times=2), self.client.delete("twice")], [KafkaError.INVALID_REQUEST, 0])
 
     def test_topics_may_be_named_like_partitions(self):
-        admin, node = self.cluster.admin, self.cluster.nodes[0]
+        admin = self.cluster.admin
+        node = self.cluster.nodes[0]
         counts = {"orders": 3, "orders-1": 1, "orders-2": 2, "events-2": 1, "events": 3, "audit": 1, "audit-1": 1}
         for name, count in counts.items():
             self.assertEqual(self.create(name, count), 0, name)
@@ -145,7 +146,8 @@ class Topics(unittest.TestCase):
         self.assertEqual(flexible.describe(self.client, [], 1, ("page.b", 0)), ([("page.b", 0, [0])], ("page.d", 0)))
 
     def test_topics_are_managed_and_written_while_a_node_is_down(self):
-        (a, b, c), cluster = self.brokers, self.cluster
+        (a, b, c) = self.brokers
+        cluster = self.cluster
         self.assertEqual(self.assign("pairs", [c, a], [a, c], config={"min.insync.replicas": "1"}), 0)
         self.assertEqual((self.assign("safe", [a, c]), self.assign("single", [c])), (0, 0))
         cluster.nodes[2].kill()
@@ -177,7 +179,8 @@ class Topics(unittest.TestCase):
         self.assertEqual(len(cluster.consume("pairs", 2, 2)), 2)
 
     def test_a_change_that_outlasts_the_timeout_of_its_proposal_is_applied_once(self):
-        cluster, node = self.cluster, self.cluster.nodes[0]
+        cluster = self.cluster
+        node = self.cluster.nodes[0]
         cluster.add_user("leaving")
         self.assertEqual(self.create("growing", 2), 0)
         # Changes wait until the lease of the frozen node expires, which takes longer than one attempt.
@@ -202,7 +205,8 @@ class Topics(unittest.TestCase):
                 future.result(TIMEOUT)
             return self.quorum()["high_watermark"] - before
 
-        admin, names = self.cluster.admin, [f"many.{n}" for n in range(30)]
+        admin = self.cluster.admin
+        names = [f"many.{n}" for n in range(30)]
         self.assertLess(writes(admin.create_topics, [NewTopic(name, 1, 1) for name in names]), 20)
         self.assertLess(writes(admin.delete_topics, names), 20)
 

@@ -17,7 +17,8 @@ from confluent_kafka.admin import OffsetSpec
 from tests.kafka.harness import HERE, KafkaCluster, java
 from tests.support.cluster import TIMEOUT, eventually
 
-RECORDS, PARTITIONS = 300, 3
+RECORDS = 300
+PARTITIONS = 3
 TOOLS = "org.apache.kafka.tools."
 
 
@@ -29,7 +30,8 @@ class Clients(unittest.TestCase):
 
     def check(self, topic: str, *commands: list, finishes_input: bool = False) -> None:
         """The first command produces, and the last consumes. `finishes_input` is for a producer that buffers it."""
-        cluster, output = self.cluster, self.work / f"{topic}.out"
+        cluster = self.cluster
+        output = self.work / f"{topic}.out"
         cluster.create(topic, PARTITIONS)
         leader = cluster.leader(topic)
         with contextlib.ExitStack() as stack:

@@ -22,7 +22,8 @@ class Tiered(unittest.TestCase):
     def test_remote_segments_are_copied_and_stay_readable(self):
         remote = self.enterContext(tempfile.TemporaryDirectory())
         kafka = self.enterContext(small_kafka(*SETTINGS, f"storage.dir={remote}", nodes=1, pom=HERE / "tiered/pom.xml"))
-        warren, values = self.enterContext(KafkaCluster(nodes=1)), [os.urandom(10_000) for _ in range(400)]
+        warren = self.enterContext(KafkaCluster(nodes=1))
+        values = [os.urandom(10_000) for _ in range(400)]
         create(kafka, "orders", config={"remote.storage.enable": "true", "local.retention.ms": "1000", "segment.bytes": "1048576"})
         produce(kafka, "orders", [{"value": value} for value in values], {"batch.size": 50_000})
         eventually("tiered", lambda: len(list((kafka.data / "0/orders-0").glob("*.log"))) == 1, 240)

@@ -20,7 +20,8 @@ CLIENT_JVM = ("-Xmx512M", "-XX:+UseSerialGC")
 SIZES = {100: 3_000_000, 1024: 400_000}
 WARM_UP = 1
 # The numbers of partitions for the latency, and the number of records at a scale of 1.
-LATENCY_PARTITIONS, LATENCY_RECORDS = (1, 100), 10_000
+LATENCY_PARTITIONS = (1, 100)
+LATENCY_RECORDS = 10_000
 FLUSH = {"flush.messages": "1"}
 
 
@@ -32,7 +33,10 @@ class Bench:
     """Measures one broker. Results map a row of the table to its value."""
 
     def __init__(self, name: str, cluster, pids: list[int], options: argparse.Namespace):
-        self.name, self.cluster, self.pids, self.options = name, cluster, pids, options
+        self.name = name
+        self.cluster = cluster
+        self.pids = pids
+        self.options = options
         self.topics = 0
 
     def tool(self, name: str, *arguments, lines: int = 1) -> tuple[str, float]:
@@ -46,7 +50,8 @@ class Bench:
 
     def create(self, config: dict, partition_count: int) -> str:
         self.topics += 1
-        topic, admin = f"bench-{self.topics}", self.cluster.admin
+        topic = f"bench-{self.topics}"
+        admin = self.cluster.admin
         wanted = NewTopic(topic, partition_count, 3, config={"min.insync.replicas": "2"} | config)
         admin.create_topics([wanted])[topic].result()
         partitions = lambda: admin.list_topics(topic, TIMEOUT).topics[topic].partitions.values()
@@ -54,7 +59,8 @@ class Bench:
         return topic
 
     def case(self, size: int, records: int, config: dict, fetches: bool) -> dict:
-        topic, label = self.create(config, self.options.partitions), f"{size} B"
+        topic = self.create(config, self.options.partitions)
+        label = f"{size} B"
         line, cpu = self.tool("ProducerPerformance", "--topic", topic, "--num-records", records, "--record-size", size,
                               "--throughput", -1, "--producer-props", f"bootstrap.servers={self.cluster.bootstrap}",
                               "acks=all", *self.options.producer)
@@ -76,7 +82,8 @@ class Bench:
 
     def latency(self, config: dict, partitions: int) -> dict:
         """The tool prints its percentiles in whole milliseconds, rounded down."""
-        topic, records = self.create(config, partitions), max(int(LATENCY_RECORDS * self.options.scale), 1)
+        topic = self.create(config, partitions)
+        records = max(int(LATENCY_RECORDS * self.options.scale), 1)
         line, cpu = self.tool("EndToEndLatency", self.cluster.bootstrap, topic, records, "all", 100, lines=2)
         mean, median, tail = map(float, re.search(r"Avg latency: ([\d.]+) ms.*50th = (\d+), 99th = (\d+)", line).groups())
         self.cluster.admin.delete_topics([topic])[topic].result()
@@ -86,7 +93,8 @@ class Bench:
 
     def run(self, config: dict, scale: float = 1, fetches: bool = True) -> dict:
         """The memory is the highest that was seen after a case."""
-        results, memory = {}, "Memory of three nodes, MiB"
+        results = {}
+        memory = "Memory of three nodes, MiB"
         for size, records in SIZES.items() if not self.options.only_latency else ():
             case = self.case(size, max(int(records * scale * self.options.scale), 1), config, fetches)
             results |= case | {memory: max(case[memory], results.pop(memory, 0))}
@@ -114,12 +122,15 @@ def main() -> None:
     with KafkaCluster() as cluster:
         bench = Bench("Warren", cluster, [node.pid for node in cluster.nodes], options)
         bench.warm_up()
-        warren, default, flushed = bench.run({}), {}, {}
+        warren = bench.run({})
+        default = {}
+        flushed = {}
     if not options.only_warren:
         with ApacheKafka("log.segment.delete.delay.ms=0") as kafka:
             bench = Bench("Kafka", kafka, [process.pid for process in kafka.processes], options)
             bench.warm_up()
-            default, flushed = bench.run({}), bench.run(FLUSH, scale=0.5, fetches=False)
+            default = bench.run({})
+            flushed = bench.run(FLUSH, scale=0.5, fetches=False)
     number = lambda value: f"{value:,.0f}" if value >= 100 else f"{value:.2f}"
     print("| | Warren | Kafka | Warren ÷ Kafka | Kafka, `flush.messages=1` | Warren ÷ Kafka |")
     print("| --- |" + " ---: |" * 5)

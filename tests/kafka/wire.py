@@ -14,7 +14,8 @@ def array(*elements: bytes) -> bytes:
 
 
 def varint(number: int) -> bytes:
-    rest, out = (number << 1) ^ (number >> 63), bytearray()
+    rest = (number << 1) ^ (number >> 63)
+    out = bytearray()
     while rest >= 0x80:
         out.append(rest & 0x7F | 0x80)
         rest >>= 7
@@ -45,7 +46,8 @@ def record(delta: int, value: bytes = b"v", key: bytes | None = None, time_delta
 
 def batch(*records: bytes, producer=(-1, -1, -1), attributes=0, count=None, times=(1000, 1000)) -> bytes:
     """`producer` is an ID, an epoch and a sequence number. The attribute 1 compresses with gzip."""
-    count, payload = len(records) if count is None else count, b"".join(records)
+    count = len(records) if count is None else count
+    payload = b"".join(records)
     payload = gzip.compress(payload) if attributes & 7 == 1 else payload
     checked = struct.pack(">hiqqqhii", attributes, count - 1, *times, *producer, count) + payload
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
@@ -56,7 +58,8 @@ class Client:
 
     def __init__(self, address: str):
         host, port = address.rsplit(":", 1)
-        self.socket, self.sent = socket.create_connection((host, int(port)), 60), 0
+        self.socket = socket.create_connection((host, int(port)), 60)
+        self.sent = 0
         self.input = self.socket.makefile("rb")
 
     def __enter__(self):
@@ -104,7 +107,9 @@ class Client:
     def rejected_records(self, topic: str, records: bytes) -> list:
         """The error of a batch, and the indexes of the records that caused it."""
         data = self.call(0, 8, self.produce_request(topic, records))[4 + len(string(topic)) + 8:]
-        (error, count), position, indexes = struct.unpack_from(">h24xi", data), 30, []
+        (error, count) = struct.unpack_from(">h24xi", data)
+        position = 30
+        indexes = []
         for _ in range(count):
             index, length = struct.unpack_from(">ih", data, position)
             indexes.append(index)
@@ -115,7 +120,9 @@ class Client:
         """The error, the high watermark and the base offsets of the complete batches."""
         head = struct.pack(">iiiib", -1, wait, min_bytes, max_bytes, 0)
         data = self.on_partition(1, 4, head, topic, struct.pack(">qi", offset, max_bytes), skip=4)
-        (error, end), records, bases = struct.unpack_from(">hq", data), data[26:], []
+        (error, end) = struct.unpack_from(">hq", data)
+        records = data[26:]
+        bases = []
         while len(records) >= 12 and len(records) >= (size := 12 + int.from_bytes(records[8:12])):
             bases.append(int.from_bytes(records[:8]))
             records = records[size:]

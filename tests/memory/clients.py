@@ -83,7 +83,8 @@ class Client:
         return data
 
     def await_messages(self, numbers: Iterable[int]) -> None:
-        missing, data = set(numbers), b""
+        missing = set(numbers)
+        data = b""
         while missing:
             expect(more := self.input.read1(1 << 20), f"closed without {missing} after {data[-200:]}")
             data = data[-200:] + more
@@ -153,7 +154,8 @@ class Amqp091(Client):
         while missing:
             delivery = self.receive()
             assert int.from_bytes(self.read_frame()[1][4:12]) == size
-            left, end = size, b""
+            left = size
+            end = b""
             while left:
                 payload = self.read_frame()[1]
                 left -= len(payload) - 1
@@ -216,7 +218,8 @@ class Mqtt(Client):
     settings = ("mqtt.listen=127.0.0.1:0",)
 
     def send(self, kind: int, *pieces) -> None:
-        header, length = [kind], sum(map(len, pieces))
+        header = [kind]
+        length = sum(map(len, pieces))
         while length >= 0x80:
             header.append(length & 0x7F | 0x80)
             length >>= 7

@@ -20,10 +20,12 @@ def control_group(name: str, limit: int) -> pathlib.Path | None:
     own = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
     if "memory" in own:
         group = pathlib.Path(f"/sys/fs/cgroup/memory{own['memory']}/{name}")
-        limit_file, swap_file = "memory.limit_in_bytes", "memory.swappiness"
+        limit_file = "memory.limit_in_bytes"
+        swap_file = "memory.swappiness"
     else:
         group = pathlib.Path(f"/sys/fs/cgroup{own.get('', '')}/{name}")
-        limit_file, swap_file = "memory.max", "memory.swap.max"
+        limit_file = "memory.max"
+        swap_file = "memory.swap.max"
     try:
         group.mkdir()
         with open(group / limit_file, "r+") as file:

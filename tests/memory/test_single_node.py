@@ -33,7 +33,8 @@ class SingleNode(unittest.TestCase):
             drain(cluster, ["work"], range(100), 4_000_000)
 
     def test_blocked_shovels_do_not_starve_another(self):
-        sources, targets = names("source", 20), names("full", 20)
+        sources = names("source", 20)
+        targets = names("full", 20)
         with LimitedCluster(nodes=1, limit=LIMIT) as cluster:
             node = cluster.nodes[0]
             node.put("/api/policies/%2F/full", {"pattern": "^full", "definition": {"max-length": 0, "overflow": "reject-publish"}})

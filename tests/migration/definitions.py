@@ -50,7 +50,8 @@ def main():
             channel.basic_reject(channel.basic_get("orders")[0].delivery_tag, requeue=False)
             assert eventually("dead-lettered", lambda: channel.basic_get("failed")[2]) == b"apples"
         assert len(three.get("/api/queues/store/orders")["synchronised_slave_nodes"]) == 1
-        theirs, ours = json.loads(exported), three.get("/api/definitions")
+        theirs = json.loads(exported)
+        ours = three.get("/api/definitions")
         for kind in KINDS:
             assert len(theirs[kind]) == len(ours[kind]), (theirs[kind], ours[kind])
             # Ours also have the fields of later versions.

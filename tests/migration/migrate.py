@@ -124,7 +124,9 @@ def main() -> None:
     each = options.messages // options.queues
     with Cluster() as cluster, tempfile.TemporaryDirectory() as directory:
         directory = pathlib.Path(directory)
-        began, kills, result = time.monotonic(), 0, None
+        began = time.monotonic()
+        kills = 0
+        result = None
         while result is None:
             # Once the definitions are imported, each run is killed while it moves messages.
             result = migrate(cluster, options, directory, options.after if kills < options.kills else None)

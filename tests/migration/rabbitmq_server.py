@@ -35,7 +35,9 @@ class Host:
     """A machine whose /etc/rabbitmq, /var/lib/rabbitmq and /var/log/rabbitmq are below `root`."""
 
     def __init__(self, test: unittest.TestCase, number: int, conf: str):
-        self.test, self.number, self.process = test, number, None
+        self.test = test
+        self.number = number
+        self.process = None
         self.root = pathlib.Path(test.enterContext(tempfile.TemporaryDirectory()))
         self.write("etc/rabbitmq/conf.d/10-defaults.conf", DEFAULTS)
         self.write("etc/rabbitmq/rabbitmq.conf", conf.replace("ROOT", str(self.root)))

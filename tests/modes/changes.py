@@ -17,7 +17,11 @@ AT_LEAST_ONCE = {"shovel", "federation"}
 class Publisher(threading.Thread):
     def __init__(self, site, routes):
         super().__init__(daemon=True)
-        self.site, self.routes, self.confirmed, self.rounds, self.is_done = site, routes, collections.defaultdict(list), 0, False
+        self.site = site
+        self.routes = routes
+        self.confirmed = collections.defaultdict(list)
+        self.rounds = 0
+        self.is_done = False
         self.start()
 
     def run(self):

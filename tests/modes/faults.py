@@ -152,7 +152,8 @@ class Faults(unittest.TestCase):
         self.expect(name, numbered("job"))
 
     def test_a_site_that_is_rolled_back_sends_its_new_messages(self):
-        name, node = self.share("exchange"), self.berlin.node
+        name = self.share("exchange")
+        node = self.berlin.node
         jobs = "jobs"
         for site in self.sites:
             site.channel().queue_declare(jobs, durable=True)
@@ -286,7 +287,8 @@ class Faults(unittest.TestCase):
         connection = self.enterContext(pika.BlockingConnection(node.parameters(credentials=pika.PlainCredentials("tenant", "password"))))
 
         def tap(source, kind, key):
-            channel, name = connection.channel(), f"tap-{source}-{kind}"
+            channel = connection.channel()
+            name = f"tap-{source}-{kind}"
             channel.exchange_declare(name, kind, arguments={"x-warren-tap-of": source})
             channel.queue_bind(channel.queue_declare("", exclusive=True).method.queue, name, key)
 

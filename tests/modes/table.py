@@ -145,7 +145,8 @@ class Table(unittest.TestCase):
         self.assertEqual({name: sorted(received[name]) for name in sent}, {name: sorted(bodies) for name, bodies in sent.items()})
 
     def test_a_pair_keeps_serving_every_feature_when_its_first_node_dies(self):
-        site, sent = self.enterContext(Site("home", 3)), collections.defaultdict(list)
+        site = self.enterContext(Site("home", 3))
+        sent = collections.defaultdict(list)
         # The broker itself consumes prepared messages; tests/delivery-drill kills nodes under them.
         working = [cell for cell in cells(LOCAL_MODES) if cell.feature.settings != PREPARED]
         self.assertEqual({cell.outcome for cell in working}, {"Yes", "Local"})
@@ -164,7 +165,8 @@ class Table(unittest.TestCase):
 
     def test_links_carry_every_feature_across_a_cut_or_refuse_it(self):
         berlin, paris = sites = connect(self)
-        linked, sent = cells(set(MODES) - set(LOCAL_MODES)), collections.defaultdict(list)
+        linked = cells(set(MODES) - set(LOCAL_MODES))
+        sent = collections.defaultdict(list)
         for site, policies in zip(sites, zip(*(cell.policies(berlin, paris) for cell in linked), strict=True), strict=True):
             site.apply([it for it in policies if it])
         for cell in (cell for cell in linked if cell.outcome == "Refused"):

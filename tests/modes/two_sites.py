@@ -18,7 +18,8 @@ MODES = (*LOCAL_MODES, "shovel", "federation", "multi-active")
 class Site(StompCluster):
     def __init__(self, name, nodes=1):
         super().__init__(f'cluster.name="{name}"', *LISTENERS, nodes=nodes)
-        self.name, self.node = name, self.nodes[-1]
+        self.name = name
+        self.node = self.nodes[-1]
         self.relay = Relay(self.node)
         self.uri = f"amqp://guest:guest@127.0.0.1:{self.relay.port}"
         self.connection = None
@@ -74,7 +75,9 @@ class Inboxes:
     """Consumes and acknowledges the messages of many queues."""
 
     def __init__(self, site, queues):
-        self.site, self.bodies, self.properties = site, collections.defaultdict(list), {}
+        self.site = site
+        self.bodies = collections.defaultdict(list)
+        self.properties = {}
         self.channel = site.channel()
         self.channel.basic_qos(prefetch_count=20)
         for queue in queues:
@@ -128,7 +131,8 @@ def settings_of(mode, scope, berlin, paris):
 def connect(test, berlin_nodes=1):
     """Starts both sites for a test or, with a class, for all of its tests."""
     enter = test.enterClassContext if isinstance(test, type) else test.enterContext
-    berlin, paris = enter(Site("berlin", berlin_nodes)), enter(Site("paris"))
+    berlin = enter(Site("berlin", berlin_nodes))
+    paris = enter(Site("paris"))
     paris.set_parameter("federation-upstream", "berlin", {"uri": berlin.uri, "reconnect-delay": 0.2, "prefetch-count": 5})
     return berlin, paris
 

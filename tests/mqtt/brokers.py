@@ -66,8 +66,13 @@ class Scope(contextlib.ExitStack):
 
     def __init__(self, name, version, ports, websocket_ports=()):
         super().__init__()
-        self.name, self.version, self.is_v5, self.topic = name, version, version == V5, f"{name}/topic"
-        self.ports, self.websocket_ports, self.numbers = itertools.cycle(ports), itertools.cycle(websocket_ports), itertools.count()
+        self.name = name
+        self.version = version
+        self.is_v5 = version == V5
+        self.topic = f"{name}/topic"
+        self.ports = itertools.cycle(ports)
+        self.websocket_ports = itertools.cycle(websocket_ports)
+        self.numbers = itertools.count()
 
     def adopt(self, stream, version=None):
         return self.enter_context(contextlib.closing(Client(stream, version or self.version)))

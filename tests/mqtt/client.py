@@ -8,7 +8,10 @@ from tests.mqtt.packets import V5, Kind
 from tests.stomp.wire import Closed
 
 # The bits of a subscription's options, besides the QoS.
-NO_LOCAL, RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, RETAINED_NEVER = 4, 8, 16, 32
+NO_LOCAL = 4
+RETAIN_AS_PUBLISHED = 8
+RETAINED_IF_NEW = 16
+RETAINED_NEVER = 32
 
 
 class Disconnected(AssertionError):
@@ -19,10 +22,16 @@ class Client:
     """Keyword arguments that a method does not name are properties or arguments of the functions in `packets`."""
 
     def __init__(self, stream, version):
-        self.stream, self.version, self.buffer, self.inbox = stream, version, b"", []
+        self.stream = stream
+        self.version = version
+        self.buffer = b""
+        self.inbox = []
         self.ids = itertools.cycle(range(1, 1 << 16))
-        self.requested, self.connack, self.has_ended = {}, None, False
-        self.aliases, self.in_flight = {}, set()
+        self.requested = {}
+        self.connack = None
+        self.has_ended = False
+        self.aliases = {}
+        self.in_flight = set()
 
     def write(self, *data):
         self.stream.write(b"".join(data))
@@ -36,7 +45,8 @@ class Client:
         """The next packet on the wire."""
         while not (size := packets.size_of(self.buffer)):
             self.buffer += self.stream.read()
-        data, self.buffer = self.buffer[:size], self.buffer[size:]
+        data = self.buffer[:size]
+        self.buffer = self.buffer[size:]
         packet = packets.decode(self.version, data)
         self.check(packet)
         return packet

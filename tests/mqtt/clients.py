@@ -52,7 +52,8 @@ class Clients(unittest.TestCase):
         self.browser(5)
 
     def test_hivemq(self):
-        jars, classes = download(HERE / "hivemq/pom.xml"), self.enterContext(tempfile.TemporaryDirectory())
+        jars = download(HERE / "hivemq/pom.xml")
+        classes = self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-cp", jars, "-d", classes, HERE / "hivemq/Device.java"], check=True)
         self.survive("java", *JVM, "-cp", f"{classes}:{jars}", "Device", *self.cluster.ports())
 

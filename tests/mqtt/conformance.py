@@ -25,7 +25,8 @@ def expand(text):
 
 def report_coverage():
     for label, version in (("v3", V3), ("v5", V5)):
-        known, excused = set(expand(STATEMENTS[label]["all"])), set(expand(" ".join(STATEMENTS[label]["without-case"].values())))
+        known = set(expand(STATEMENTS[label]["all"]))
+        excused = set(expand(" ".join(STATEMENTS[label]["without-case"].values())))
         covered = {statement for case in cases.CASES.values() if case.version == version for statement in case.statements}
         if wrong := (covered | excused) ^ known | covered & excused:
             sys.exit(f"{label}: these statements are unknown, or need either a case or a reason: {sorted(wrong)}")

@@ -36,8 +36,12 @@ def connected(node, client_id, **options):
 
 class Drill:
     def __init__(self, cluster, seed):
-        self.cluster, self.nodes, self.seed, self.history = cluster, cluster.nodes, seed, History()
-        self.stop, self.device_numbers = threading.Event(), itertools.count()
+        self.cluster = cluster
+        self.nodes = cluster.nodes
+        self.seed = seed
+        self.history = History()
+        self.stop = threading.Event()
+        self.device_numbers = itertools.count()
         # The node to which all workers move, if any.
         self.gathering = None
         self.writer = Publisher(self, "writer", V5, 1, retain=True)
@@ -106,7 +110,8 @@ class Drill:
         # Each kind of fault hits the leader of the state stream first, and then random nodes.
         for number, kind in zip(range(faults), itertools.cycle(machines.FAULTS)):
             leader = self.cluster.leader()
-            victim, seconds = leader if number < len(machines.FAULTS) else chance.choice(self.nodes), chance.uniform(1, 9)
+            victim = leader if number < len(machines.FAULTS) else chance.choice(self.nodes)
+            seconds = chance.uniform(1, 9)
             print(f"{kind} {victim.name}{' (the leader of the state stream)' * (victim is leader)} for {seconds:.1f} s", flush=True)
             self.fault(kind, victim, seconds, gathers=number % 4 > 0)
         for worker in self.publishers:
@@ -130,7 +135,8 @@ def is_answering(client):
 
 
 def report(drill):
-    history, violations = drill.history, check(drill.history)
+    history = drill.history
+    violations = check(drill.history)
     wills = sum(message.sender.startswith("device") for message in history.due)
     print(f"{len(history.due) - wills} acknowledged messages, {wills} due and {len(history.discarded)} discarded wills, "
           f"{len(history.retained)} reads of the retained value")

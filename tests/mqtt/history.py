@@ -33,7 +33,8 @@ def check(history):
     """Returns the cases of each kind of violation. The subscribers `shared` and `direct` have weaker guarantees."""
     found = collections.defaultdict(list)
     for name, messages in history.received.items():
-        counts, latest = collections.Counter(messages), {}
+        counts = collections.Counter(messages)
+        latest = {}
         for message, count in counts.items():
             checks = {
                 "a message was never sent": message not in history.sent,

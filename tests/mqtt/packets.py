@@ -3,7 +3,8 @@
 import dataclasses
 import enum
 
-V3, V5 = 4, 5
+V3 = 4
+V5 = 5
 Kind = enum.IntEnum("Kind", "CONNECT CONNACK PUBLISH PUBACK PUBREC PUBREL PUBCOMP SUBSCRIBE SUBACK UNSUBSCRIBE UNSUBACK "
                             "PINGREQ PINGRESP DISCONNECT AUTH")
 ACKS = (Kind.PUBACK, Kind.PUBREC, Kind.PUBREL, Kind.PUBCOMP)
@@ -64,7 +65,8 @@ def packet(kind, body=b"", flags=None):
 
 def connect(version, client_id, clean=True, keep_alive=0, will=None, login=(), name="MQTT", toggle=0, **values):
     """`will` has a topic, a payload, and optionally `qos`, `retain` and properties. `toggle` inverts connect flags."""
-    flags, payload = clean << 1 | (0, 0x80, 0xC0)[len(login)], string(client_id)
+    flags = clean << 1 | (0, 0x80, 0xC0)[len(login)]
+    payload = string(client_id)
     if will:
         will = dict(will)
         flags |= 4 | will.pop("qos", 0) << 3 | will.pop("retain", False) << 5
@@ -123,7 +125,8 @@ class Reader:
 
     def take(self, size):
         assert len(self.data) >= size, "the packet is truncated"
-        taken, self.data = self.data[:size], self.data[size:]
+        taken = self.data[:size]
+        self.data = self.data[size:]
         return taken
 
     def integer(self, size):
@@ -148,7 +151,8 @@ class Reader:
         return self.string(), self.string()
 
     def properties(self, kind):
-        block, found = Reader(self.take(self.varint())), {}
+        block = Reader(self.take(self.varint()))
+        found = {}
         while block.data:
             name = NAMES[identifier := block.integer(1)]
             assert name == "user" or identifier in ALLOWED.get(kind, b"\x1f"), f"{name} in {kind.name}"
@@ -169,12 +173,17 @@ def size_of(data):
 
 def decode(version, data):
     """Decodes one complete packet, and asserts that a server may send it."""
-    kind, flags, body = Kind(data[0] >> 4), data[0] & 15, Reader(data[1:])
+    kind = Kind(data[0] >> 4)
+    flags = data[0] & 15
+    body = Reader(data[1:])
     body.varint()
     it = Packet(kind, len(data))
     assert kind == Kind.PUBLISH or flags == 2 * (kind == Kind.PUBREL), f"{kind.name} has the flags {flags}"
     if kind == Kind.PUBLISH:
-        it.dup, it.qos, it.retain, it.topic = bool(flags & 8), flags >> 1 & 3, bool(flags & 1), body.string()
+        it.dup = bool(flags & 8)
+        it.qos = flags >> 1 & 3
+        it.retain = bool(flags & 1)
+        it.topic = body.string()
         assert it.qos < 3 and (it.qos or not it.dup) and not set(it.topic) & set("+#"), it
     if it.qos or kind in (*ACKS, Kind.SUBACK, Kind.UNSUBACK):
         it.id = body.integer(2)

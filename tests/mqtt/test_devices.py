@@ -9,7 +9,8 @@ from tests.mqtt.client import RETAINED_NEVER
 from tests.mqtt.packets import V3, V5, Kind
 from tests.mqtt.test_server import OnOneNode
 
-V3_1, BRIDGE = 3, 0x80
+V3_1 = 3
+BRIDGE = 0x80
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
 
@@ -72,7 +73,8 @@ class Devices(OnOneNode):
         t.connect("session")
 
     def test_pipelined_subscriptions_take_effect_and_are_answered_in_order(self):
-        hub, topics = self.t.session(), [f"{self.t.name}/{number}" for number in range(300)]
+        hub = self.t.session()
+        topics = [f"{self.t.name}/{number}" for number in range(300)]
         requests = [packets.subscribe(V5, {topic: 1, self.t.topic: 1}, id) for id, topic in enumerate(topics, 1)]
         hub.write(*requests, packets.subscribe(V5, {self.t.topic: 0}, 301), packets.packet(Kind.PINGREQ),
                   *(packets.unsubscribe(V5, [topic], id) for id, topic in enumerate([*topics[1:], topics[1]], 1)),
@@ -131,11 +133,13 @@ class Devices(OnOneNode):
                 self.assertEqual([it.payload for it in client.inbox], [b"own"])
 
     def test_a_publish_is_answered_before_it_returns(self):
-        t, count = self.t, 50
+        t = self.t
+        count = 50
         t.session().subscribe(t.topic).disconnect()
         cases = [("", t.topic, 0, 1), ("", t.topic, 1, 1), ("", t.topic, 1, 2), ("$share/group/", f"{t.name}/shared", 1, 1)]
         for prefix, topic, subscribed, qos in cases:
-            client, answered = t.connect().subscribe(prefix + topic, subscribed), set()
+            client = t.connect().subscribe(prefix + topic, subscribed)
+            answered = set()
             client.write(*(packets.publish(V5, topic, bytes([id]), qos, id=id) for id in range(1, count + 1)))
             for _ in range(2 * count):
                 if (packet := client.read()).kind == Kind.PUBLISH:
@@ -145,7 +149,8 @@ class Devices(OnOneNode):
             client.disconnect()
 
     def test_a_restart_repeats_only_what_was_sent(self):
-        t, names = self.t, ("offline", "online")
+        t = self.t
+        names = ("offline", "online")
         offline, online = (t.session(name, receive_maximum=1).subscribe(t.topic) for name in names)
         publisher = t.connect()
         publisher.publish(t.topic, b"sent")
@@ -169,7 +174,8 @@ class Devices(OnOneNode):
         self.assertTrue(t.session(present=True).next().dup)
 
     def test_statistics_describe_only_the_virtual_host(self):
-        t, vhost = self.t, urllib.parse.quote(self.t.name)
+        t = self.t
+        vhost = urllib.parse.quote(self.t.name)
         self.api.http("PUT", f"/api/vhosts/{vhost}")
         self.api.http("PUT", f"/api/permissions/{vhost}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
         login = f"{t.name}:guest", "guest"
@@ -198,7 +204,8 @@ class Devices(OnOneNode):
         t.assert_drained(deleted, topic=f"{t.name}/last")
 
     def test_a_will_on_a_reserved_topic_is_not_retained(self):
-        t, name = self.t, "$SYS/broker/version"
+        t = self.t
+        name = "$SYS/broker/version"
         t.connect("forger", will={"topic": name, "payload": b"forged", "retain": True})
         # A takeover is answered after the will is published.
         t.connect("forger").publish(t.topic, b"later", retain=True)
@@ -206,7 +213,8 @@ class Devices(OnOneNode):
         self.assertNotIn(name, [it["name"] for it in self.api.http("GET", "/api/mqtt/retained/%2F")])
 
     def test_statistics_need_permission_and_cannot_be_forged(self):
-        t, name = self.t, "$SYS/broker/version"
+        t = self.t
+        name = "$SYS/broker/version"
         client = t.connect(login=self.restrict("device", ".*", "^devices"))
         self.assertEqual(client.try_subscribe({"$SYS/#": 0}), [0x87])
         self.assertEqual([it for it in client.until_closed() if it.kind == Kind.PUBLISH], [])

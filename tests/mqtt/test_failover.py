@@ -10,17 +10,26 @@ from tests.mqtt.brokers import LOGIN, MqttCluster
 from tests.support.cluster import eventually, in_sync
 
 # The number of unacknowledged messages per publisher, and of acknowledgements before and after the kill.
-WINDOW, PHASE = 10, 40
+WINDOW = 10
+PHASE = 40
 
 
 class Device:
     """A persistent session. Paho reconnects and resends by itself; each attempt uses the next of the ports."""
 
     def __init__(self, name, ports, protocol, qos, transport="tcp"):
-        self.name, self.ports, self.qos, self.numbers = name, itertools.cycle(ports), qos, itertools.count()
-        self.sent, self.acknowledged, self.received, self.sessions, self.errors = [], 0, [], [], []
+        self.name = name
+        self.ports = itertools.cycle(ports)
+        self.qos = qos
+        self.numbers = itertools.count()
+        self.sent = []
+        self.acknowledged = 0
+        self.received = []
+        self.sessions = []
+        self.errors = []
         self.is_subscribed = False
-        is_v5, properties = protocol == paho.MQTTv5, Properties(PacketTypes.CONNECT)
+        is_v5 = protocol == paho.MQTTv5
+        properties = Properties(PacketTypes.CONNECT)
         properties.SessionExpiryInterval = 600
         self.paho = paho.Client(paho.CallbackAPIVersion.VERSION2, name, None if is_v5 else False, protocol=protocol, transport=transport)
         self.paho.username_pw_set(*LOGIN)
@@ -65,7 +74,8 @@ class Device:
 class Failover(unittest.TestCase):
     def test_sessions_continue_on_another_node_and_wills_are_published(self):
         cluster = self.enterContext(MqttCluster())
-        tcp, web = cluster.ports(), cluster.ports("http/web-mqtt")
+        tcp = cluster.ports()
+        web = cluster.ports("http/web-mqtt")
         # The first node dies, with two of the clients' connections.
         devices = [Device("exact", tcp[:2], paho.MQTTv5, 2), Device("web", web[::2], paho.MQTTv311, 1, "websockets"),
                    Device("staying", tcp[2:], paho.MQTTv311, 2)]

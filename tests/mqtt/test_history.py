@@ -4,7 +4,10 @@ import unittest
 
 from tests.mqtt.history import History, Message, check
 
-ONE, TWO, ONCE, WILL = Message("p", 1, 1), Message("p", 2, 1), Message("q", 1, 2), Message("device", 0, 2)
+ONE = Message("p", 1, 1)
+TWO = Message("p", 2, 1)
+ONCE = Message("q", 1, 2)
+WILL = Message("device", 0, 2)
 ALL = [ONE, TWO, ONCE, WILL]
 
 

@@ -26,7 +26,8 @@ class Operations(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.cluster = cls.enterClassContext(MqttCluster(LONG_LEASE))
-        cls.nodes, cls.api = cls.cluster.nodes, cls.cluster.management()
+        cls.nodes = cls.cluster.nodes
+        cls.api = cls.cluster.management()
 
     def setUp(self):
         self.t = self.enterContext(Scope("t", V5, self.cluster.ports()))
@@ -38,7 +39,8 @@ class Operations(unittest.TestCase):
     def test_sessions_and_subscriptions_are_listed_and_deleted_on_any_node(self):
         watcher = self.t.connect("watcher").subscribe("wills", 0)
         device = self.t.session("device", will=will("wills")).subscribe("a/+").subscribe("b").subscribe("$share/g/c")
-        queue, node = "mqtt-subscription-t-deviceqos1", self.nodes[2]
+        queue = "mqtt-subscription-t-deviceqos1"
+        node = self.nodes[2]
         self.assertIn(("t-device", "guest", "node-2", 600, "wills", queue),
                       rows(node, "sessions", "name", "user", "node", "session_expiry", "will_topic", "queue"))
         self.assertEqual(rows(node, "subscriptions t-watcher", "name", "qos", "queue"), [("wills", 0, None)])
@@ -59,7 +61,8 @@ class Operations(unittest.TestCase):
         self.t.session("device", present=False)
 
     def test_retained_messages_are_listed_and_deleted_within_the_permissions(self):
-        publisher, node = self.t.connect(), self.nodes[1]
+        publisher = self.t.connect()
+        node = self.nodes[1]
         for topic, payload in ("site/1", b"on"), ("site/2", b"\xff"), ("private", b"secret"), ("$SYS/x", b"x"):
             publisher.publish(topic, payload, retain=True)
         self.assertEqual(rows(node, "retained site/+", "name", "payload_bytes"), [("site/1", 2), ("site/2", 1)])
@@ -109,7 +112,8 @@ class Races(unittest.TestCase):
         with MqttCluster(LONG_LEASE) as cluster, Scope("t", V5, cluster.ports()) as t:
             clients = [t.connect().subscribe("other") for _ in cluster.nodes]
             for attempt in range(18):
-                publisher, subscriber = t.connect(), clients[(attempt + 1) % 3]
+                publisher = t.connect()
+                subscriber = clients[(attempt + 1) % 3]
                 # The publisher's connection caches that the topic has no subscriber. A large message takes long to commit.
                 publisher.publish(topic := f"race/{attempt}")
                 id = publisher.send(topic, bytes(4_000_000), 1, retain=True)
@@ -128,7 +132,8 @@ class Freeze(unittest.TestCase):
             leader = eventually("mirrored", in_sync(cluster.nodes[0], "amq.mqtt.state", 3))["leader"]
             frozen, other = (node for node in cluster.nodes if node.name != leader)
             old = t.connect("device", port=frozen.listener("mqtt"), will=will("status", retain=True))
-            port, pid = other.listener("mqtt"), frozen.pid
+            port = other.listener("mqtt")
+            pid = frozen.pid
             with contextlib.ExitStack() as thaw:
                 freeze(pid)
                 thaw.callback(os.kill, pid, signal.SIGCONT)

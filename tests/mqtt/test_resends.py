@@ -48,7 +48,8 @@ class Resends(OnOneNode):
         cls.start()
 
     def test_a_revoked_subscription_gets_no_resend(self):
-        t, login = self.t, self.restrict("revoked", ".*", ".*")
+        t = self.t
+        login = self.restrict("revoked", ".*", ".*")
         t.connect().publish("secret/state", b"retained", retain=True)
         client = t.session(login=login).subscribe(t.topic).subscribe("secret/state").subscribe("secret/event")
         t.connect().publish("secret/event", b"queued")
@@ -66,7 +67,8 @@ class Resends(OnOneNode):
         assert_resent(t.session(present=True), message)
 
     def test_a_large_retained_message_is_resent_with_the_current_value_unless_its_qos_is_lower(self):
-        t, publisher = self.t, self.t.connect()
+        t = self.t
+        publisher = self.t.connect()
         for qos, expected in (1, [(b"new", True), (b"new", False)]), (0, [(b"new", False)]):
             publisher.publish(t.topic, bytes(300_000), retain=True)
             client = t.session(clean=True).subscribe(t.topic)

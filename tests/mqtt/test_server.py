@@ -22,7 +22,8 @@ class OnOneNode(unittest.TestCase):
     @classmethod
     def start(cls, *settings):
         cls.cluster = cls.enterClassContext(MqttCluster(LONG_LEASE, *settings, nodes=1))
-        cls.node, cls.api = cls.cluster.nodes[0], cls.cluster.management()
+        cls.node = cls.cluster.nodes[0]
+        cls.api = cls.cluster.management()
 
     def setUp(self):
         self.t = self.enterContext(Scope(self._testMethodName, V5, self.cluster.ports(), self.cluster.ports("http/web-mqtt")))
@@ -76,7 +77,8 @@ class Server(OnOneNode):
         self.assert_closed(client, 0x93)
 
     def test_prefetch_limits_deliveries(self):
-        client, publisher = self.t.connect(version=V3).subscribe(self.t.topic), self.t.connect()
+        client = self.t.connect(version=V3).subscribe(self.t.topic)
+        publisher = self.t.connect()
         client.requested["receive_maximum"] = 5
         for _ in range(12):
             publisher.publish(self.t.topic)
@@ -84,8 +86,10 @@ class Server(OnOneNode):
         client.take(12)
 
     def test_the_retained_limit_rejects_until_space_is_freed(self):
-        t, payload = self.t, bytes(2500)
-        client, old = t.connect(), t.connect(version=V3)
+        t = self.t
+        payload = bytes(2500)
+        client = t.connect()
+        old = t.connect(version=V3)
         for _ in range(2):
             client.publish(f"{t.name}/first", payload, retain=True)
         subscriber = t.subscriber(2)
@@ -100,7 +104,8 @@ class Server(OnOneNode):
         client.publish(t.topic, retain=True)
 
     def test_an_acknowledged_deletion_makes_room_at_once(self):
-        client, payload = self.t.connect(), bytes(2500)
+        client = self.t.connect()
+        payload = bytes(2500)
         for number in range(300):
             client.publish(f"{self.t.name}/{number}", payload, retain=True)
             client.publish(f"{self.t.name}/{number}", retain=True)
@@ -115,7 +120,9 @@ class Server(OnOneNode):
         self.assert_closed(old)
 
     def test_a_slow_qos_0_subscriber_loses_messages_and_delays_nobody(self):
-        slow, publisher, payload = self.t.subscriber(0), self.t.connect(), bytes(50_000)
+        slow = self.t.subscriber(0)
+        publisher = self.t.connect()
+        payload = bytes(50_000)
         before = self.metric("warren_mqtt_direct_dropped_total")
 
         def has_dropped():
@@ -161,8 +168,10 @@ class Server(OnOneNode):
                 self.assertEqual(stream.status, status)
 
     def test_topic_permissions_use_the_client_id(self):
-        t, login = self.t, self.restrict("sensor", r"^up\.{client_id}$", r"^down\.{client_id}\.")
-        own, watcher = f"{t.name}-a", t.connect().subscribe("up/#")
+        t = self.t
+        login = self.restrict("sensor", r"^up\.{client_id}$", r"^down\.{client_id}\.")
+        own = f"{t.name}-a"
+        watcher = t.connect().subscribe("up/#")
         for version in (V3, V5):
             for data in (packets.publish(version, "up/other", b"forbidden", 1, True), packets.publish(version, "up/other", b"forbidden"),
                          *(packets.subscribe(version, {text: qos}) for text in ("down/+/x", "$share/g/down/#") for qos in (0, 1))):
@@ -182,7 +191,8 @@ class Server(OnOneNode):
         t.assert_drained(t.connect().subscribe("up/#"), topic="up/last")
 
     def test_a_session_belongs_to_its_user_and_follows_the_permissions(self):
-        t, login = self.t, self.restrict("owner", ".*", ".*")
+        t = self.t
+        login = self.restrict("owner", ".*", ".*")
         self.api.add_user("intruder", "^amq")
         owner = t.session(login=login).subscribe("secret").subscribe(t.topic)
         self.assertEqual(t.login(t.open(), "session", login=("intruder", "intruder"), clean=False).reason, 0x87)
@@ -199,7 +209,8 @@ class Server(OnOneNode):
             self.restrict("narrowed", ".*", "^other$")
             self.t.connect().publish("secret", b"revoked")
             self.assert_closed(client, 0x87)
-        t, login = self.t, self.restrict("narrowed", ".*", ".*")
+        t = self.t
+        login = self.restrict("narrowed", ".*", ".*")
         client = t.session(login=login).subscribe("secret").subscribe(t.topic)
         self.restrict("narrowed", ".*", "topic$")
         t.connect().publish("secret", b"revoked")
@@ -207,7 +218,8 @@ class Server(OnOneNode):
         t.assert_drained(t.session(login=login, present=True))
 
     def test_an_http_backend_decides_each_step(self):
-        t, login = self.t, ("web", password("web"))
+        t = self.t
+        login = ("web", password("web"))
         client = t.session(login=login, will={"topic": t.topic, "payload": b"will"}).subscribe(t.topic, 2).subscribe("$share/g/remote")
         for topic in (t.topic, "remote"):
             client.publish(topic, b"allowed", 2)
@@ -221,7 +233,8 @@ class Server(OnOneNode):
         self.assertEqual(watcher.payloads(1), [b"will"])
 
     def test_amqp_clients_exchange_messages_with_devices(self):
-        channel, t = self.api.channel(), self.t
+        channel = self.api.channel()
+        t = self.t
         channel.queue_declare("readings", durable=True)
         channel.queue_bind("readings", "amq.topic", "readings.*")
         t.connect().publish("readings/hall", b"21", 2)
@@ -235,7 +248,8 @@ class Server(OnOneNode):
     def test_connections_are_limited_counted_and_closed(self):
         self.api.add_user("few", ".*")
         self.api.http("PUT", "/api/user-limits/few/max-connections", {"value": 1})
-        before, watcher = self.metric('rabbitmq_global_messages_received_total{protocol="mqtt'), self.t.subscriber()
+        before = self.metric('rabbitmq_global_messages_received_total{protocol="mqtt')
+        watcher = self.t.subscriber()
         client = self.t.connect(login=("few", "few"), will={"topic": self.t.topic, "payload": b"will"})
         self.assertGreaterEqual(self.t.login(self.t.open(), login=("few", "few")).reason, 0x80)
         client.publish("counted")
@@ -291,7 +305,8 @@ class Configured(OnOneNode):
 
     def test_a_restart_keeps_sessions_and_retained_messages(self):
         t = self.t
-        client, publisher = t.session().subscribe(t.topic, 2), t.session("publisher")
+        client = t.session().subscribe(t.topic, 2)
+        publisher = t.session("publisher")
         publisher.expect(Kind.PUBREC, publisher.send(t.topic, b"once", 2, id=7, retain=True))
         client.ack(Kind.PUBREC, id := client.next().id)
         client.expect(Kind.PUBREL, id)
@@ -300,7 +315,8 @@ class Configured(OnOneNode):
         self.assertEqual(client.until_closed()[-1].reason, 0x8B)
         self.cluster.run(self.node)
         t = self.enterContext(Scope(t.name, V5, self.cluster.ports()))
-        publisher, client = t.session("publisher", present=True), t.session(present=True)
+        publisher = t.session("publisher", present=True)
+        client = t.session(present=True)
         publisher.publish(t.topic, b"once", 2, id=7, dup=True)
         client.expect(Kind.PUBREL, id)
         client.ack(Kind.PUBCOMP, id)
@@ -333,7 +349,8 @@ class Sessions(OnOneNode):
         self.t.session(present=False, login=("device", "device"))
 
     def test_searches_among_many_retained_topics_keep_their_order(self):
-        publisher, name = self.t.connect(), self.t.name
+        publisher = self.t.connect()
+        name = self.t.name
         for number in range(200):
             publisher.publish(f"{name}/{number % 2}/{number:03}", b"%d" % number, retain=True)
         subscriber = self.t.connect()
@@ -352,7 +369,8 @@ class Alarmed(OnOneNode):
         def states():
             return sorted((row["peer_port"], row["state"]) for row in self.node.get("/api/connections"))
 
-        publisher, subscriber = self.t.open(), self.t.open()
+        publisher = self.t.open()
+        subscriber = self.t.open()
         for port, client in enumerate((publisher, subscriber), 1):
             client.write(b"PROXY TCP4 127.0.0.1 127.0.0.1 %d 1883\r\n" % port)
             self.t.connect(over=client).subscribe(self.t.topic)

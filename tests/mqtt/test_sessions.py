@@ -11,12 +11,14 @@ class Sessions(OnOneNode):
         cls.start()
 
     def test_a_resumed_session_receives_the_remaining_retained_messages_once(self):
-        t, payloads = self.t, [b"%d" % number for number in range(8)]
+        t = self.t
+        payloads = [b"%d" % number for number in range(8)]
         publisher = t.connect()
         for payload in payloads:
             publisher.publish(f"{t.name}/{payload.decode()}", payload, 2, retain=True)
         client = t.session(receive_maximum=1).subscribe(f"{t.name}/+", 2)
-        found, unanswered = client.payloads(3), client.next()
+        found = client.payloads(3)
+        unanswered = client.next()
         client.disconnect()
         client = t.session(present=True, receive_maximum=1)
         resent = client.receive()
@@ -27,7 +29,8 @@ class Sessions(OnOneNode):
 
     def test_skipped_messages_do_not_stall_the_others(self):
         t = self.t
-        client, publisher = t.session(maximum_packet_size=200, receive_maximum=50).subscribe(t.topic), t.connect(version=V3)
+        client = t.session(maximum_packet_size=200, receive_maximum=50).subscribe(t.topic)
+        publisher = t.connect(version=V3)
         publisher.write(packets.publish(V3, t.topic, bytes(8000)) * 1200)
         publisher.publish(t.topic, b"small")
         self.assertEqual(client.payloads(1), [b"small"])
@@ -46,8 +49,10 @@ class Sessions(OnOneNode):
                 self.assertLessEqual(reasons, {0, 0x10})
 
     def test_publishes_before_a_disconnect_are_completed_in_order(self):
-        t, payloads = self.t, [b"%d" % number for number in range(60)]
-        subscriber, publisher = t.session().subscribe(t.topic, 0), t.session("publisher")
+        t = self.t
+        payloads = [b"%d" % number for number in range(60)]
+        subscriber = t.session().subscribe(t.topic, 0)
+        publisher = t.session("publisher")
         publishes = (packets.publish(V5, t.topic, it, number % 3, id=number + 1, retain=number % 2 == 1) for number, it in enumerate(payloads))
         publisher.write(*publishes, packets.packet(Kind.DISCONNECT))
         self.assertEqual([packet.id for packet in publisher.until_closed()], [number + 1 for number in range(60) if number % 3])
@@ -55,7 +60,8 @@ class Sessions(OnOneNode):
         self.assertEqual(t.subscriber().payloads(1), payloads[-1:])
 
     def test_a_group_keeps_messages_only_while_it_has_members(self):
-        t, shared = self.t, f"$share/group/{self.t.topic}"
+        t = self.t
+        shared = f"$share/group/{self.t.topic}"
         t.session().subscribe(shared).disconnect()
         publisher = t.connect()
         publisher.publish(t.topic, b"kept")

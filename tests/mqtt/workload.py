@@ -43,13 +43,21 @@ def decode(payload):
 class Worker(threading.Thread):
     """Subclasses implement `resume` for a new connection, `handle` for a packet, and optionally `tick`."""
 
-    is_persistent, mean_seconds = True, 8
+    is_persistent = True
+    mean_seconds = 8
 
     def __init__(self, drill, name, version):
         super().__init__(name=name, daemon=True)
-        self.drill, self.history, self.version, self.chance = drill, drill.history, version, random.Random(f"{drill.seed} {name}")
-        self.client, self.has_session, self.progress, self.is_ready = None, False, 0, False
-        self.node, self.events = None, collections.Counter()
+        self.drill = drill
+        self.history = drill.history
+        self.version = version
+        self.chance = random.Random(f"{drill.seed} {name}")
+        self.client = None
+        self.has_session = False
+        self.progress = 0
+        self.is_ready = False
+        self.node = None
+        self.events = collections.Counter()
 
     def run(self):
         options = {"clean": False, "session_expiry": 3600} if self.is_persistent else {}
@@ -80,7 +88,8 @@ class Worker(threading.Thread):
                 self.client.write(packets.packet(Kind.PINGREQ))
             self.tick()
             with contextlib.suppress(TimeoutError):
-                packet, heard = self.client.read(), time.monotonic()
+                packet = self.client.read()
+                heard = time.monotonic()
                 if packet.kind == Kind.DISCONNECT:
                     self.events[f"DISCONNECT {packet.reason:#x}"] += 1
                 elif packet.kind != Kind.PINGRESP:
@@ -95,9 +104,15 @@ class Publisher(Worker):
 
     def __init__(self, drill, name, version, qos, retain=False):
         super().__init__(drill, name, version)
-        self.qos, self.retain, self.window = qos, retain, 1 if retain else 4
-        self.numbers, self.unacknowledged, self.released, self.next_time = itertools.count(1), {}, {}, 0
-        self.highest, self.is_paused = 0, False
+        self.qos = qos
+        self.retain = retain
+        self.window = 1 if retain else 4
+        self.numbers = itertools.count(1)
+        self.unacknowledged = {}
+        self.released = {}
+        self.next_time = 0
+        self.highest = 0
+        self.is_paused = False
 
     def send(self, id, dup):
         topic = RETAINED if self.retain else f"data/{self.name}"
@@ -127,7 +142,8 @@ class Publisher(Worker):
         if packet.reason >= 0x80:
             self.events[f"rejected with {packet.reason:#x}"] += 1
             return
-        self.progress, self.highest = self.progress + 1, message.number
+        self.progress = self.progress + 1
+        self.highest = message.number
         if not self.retain:
             self.history.due.add(message)
         if self.qos == 2:
@@ -143,8 +159,11 @@ class Subscriber(Worker):
 
     def __init__(self, drill, name, version, qos, group=None):
         super().__init__(drill, name, version)
-        self.qos, self.is_persistent, self.accepted = qos, qos > 0, set()
-        self.filter, self.received = f"$share/{group}/data/#" if group else "data/#", self.history.received[group or name]
+        self.qos = qos
+        self.is_persistent = qos > 0
+        self.accepted = set()
+        self.filter = f"$share/{group}/data/#" if group else "data/#"
+        self.received = self.history.received[group or name]
 
     def resume(self):
         if not (self.is_ready and self.is_persistent):
@@ -171,11 +190,13 @@ class Subscriber(Worker):
 class RetainedReader(Worker):
     """Subscribes again and again, and notes each retained value with the lowest that is allowed."""
 
-    is_persistent, mean_seconds = False, 0.3
+    is_persistent = False
+    mean_seconds = 0.3
 
     def __init__(self, drill, name, version, writer):
         super().__init__(drill, name, version)
-        self.writer, self.floor = writer, 0
+        self.writer = writer
+        self.floor = 0
 
     def resume(self):
         self.floor = self.writer.highest

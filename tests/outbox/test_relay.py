@@ -18,7 +18,8 @@ INSERT = ("insert into warren_outbox (outbox, exchange, routing_key, message_gro
 class StandaloneRelay(unittest.TestCase):
     def test_every_row_is_sent_or_reported(self):
         cluster = self.enterContext(Cluster(nodes=1))
-        node, file = cluster.nodes[0], self.enterContext(tempfile.TemporaryDirectory()) + "/shop.db"
+        node = cluster.nodes[0]
+        file = self.enterContext(tempfile.TemporaryDirectory()) + "/shop.db"
         node.declare("orders")
         node.stop()
         relay = self.enterContext(Relay(f"sqlite:{file}", node.uri, "--max-age", "3600"))

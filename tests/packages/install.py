@@ -89,7 +89,8 @@ def as_a_service(machine: Machine) -> None:
 
 def upgrade(machine: Machine, later: pathlib.Path) -> None:
     """An upgrade keeps the administrator's configuration and the node's data."""
-    before, config = unit(machine, "MainPID"), machine.type("cat /etc/warren/warren.toml")
+    before = unit(machine, "MainPID")
+    config = machine.type("cat /etc/warren/warren.toml")
     machine.type("rm warren_*.deb")
     shutil.copy(later, machine.root / "root")
     # Debian asks since both have changed the configuration; "n" keeps the administrator's.

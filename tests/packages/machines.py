@@ -30,7 +30,9 @@ class Machine:
     """A machine whose changes to the file system are stored in a temporary directory."""
 
     def __init__(self, base: pathlib.Path, directory: pathlib.Path, name: str, address: str):
-        self.name, self.address, self.directory = name, address, directory / name
+        self.name = name
+        self.address = address
+        self.directory = directory / name
         self.directory.mkdir()
         self.group = directory / "groups" / f"warren-test-{os.path.basename(directory)}-{name}"
         self.group.mkdir()
@@ -90,7 +92,9 @@ class Machines:
 
     def __init__(self, base: pathlib.Path, addresses: list[str]):
         self.directory = tempfile.TemporaryDirectory(prefix="warren-packages-")
-        self.base, self.addresses, self.all = base, addresses, []
+        self.base = base
+        self.addresses = addresses
+        self.all = []
 
     def __enter__(self) -> list[Machine]:
         directory = pathlib.Path(self.directory.name)

@@ -24,8 +24,14 @@ class Reader(threading.Thread):
 
     def __init__(self, node, name, start, last, prefetch=200):
         super().__init__(daemon=True)
-        self.node, self.name_, self.start_at, self.last, self.prefetch = node, name, start, last, prefetch
-        self.offsets, self.bodies, self.failure = [], [], None
+        self.node = node
+        self.name_ = name
+        self.start_at = start
+        self.last = last
+        self.prefetch = prefetch
+        self.offsets = []
+        self.bodies = []
+        self.failure = None
 
     def run(self):
         try:
@@ -91,7 +97,9 @@ def main():
     arguments.add_argument("--data", type=pathlib.Path)
     options = arguments.parse_args()
     count = options.messages
-    half, name, last = count // 2, f"stream-{time.time_ns()}", text(count - 1)
+    half = count // 2
+    name = f"stream-{time.time_ns()}"
+    last = text(count - 1)
     with Cluster(data=options.data) as cluster:
         cluster.nodes[0].declare(name, STREAM)
         eventually("all replicas in sync", in_sync(cluster.nodes[0], name, len(cluster.nodes)))

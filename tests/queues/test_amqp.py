@@ -75,7 +75,8 @@ class Conformance(unittest.TestCase):
         self.assertEqual(amqp.numbers(deliveries), list(range(100)))
 
     def test_a_declaration_is_known_to_all_nodes_at_once(self):
-        publisher, other = self.channel(1, confirm=True), self.channel(0)
+        publisher = self.channel(1, confirm=True)
+        other = self.channel(0)
         for number in range(20):
             name = f"{self.q}-{number}"
             other.queue_declare(name, durable=True)
@@ -286,7 +287,8 @@ class Conformance(unittest.TestCase):
     # Queues
 
     def test_counts_purge_and_delete(self):
-        channel, other = self.filled(*map(str, range(5))), self.channel(1)
+        channel = self.filled(*map(str, range(5)))
+        other = self.channel(1)
         self.assertEqual(other.queue_declare(self.q, passive=True).method.message_count, 5)
         self.assertCloses(406, f"PRECONDITION_FAILED - queue '{self.q}' in vhost '/' not empty",
                           self.channel().queue_delete, self.q, if_empty=True)

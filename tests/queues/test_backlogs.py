@@ -338,7 +338,8 @@ class Browsing(BacklogTest):
     def test_a_selector_reaches_the_end_of_a_long_backlog(self):
         self.declare("long-target")
         self.declare("long")
-        count, channel = 12_000, self.channel.connection.channel()
+        count = 12_000
+        channel = self.channel.connection.channel()
         for number in range(count):
             channel.basic_publish("", "long", str(number), pika.BasicProperties(headers={"n": number}))
         eventually("stored", lambda: amqp.ready(channel, "long") == count)
@@ -408,7 +409,8 @@ class Removing(BacklogTest):
                 status, _ = self.call("POST", path(source, "/messages/move"), {"ids": ids, "to": "missing"})
                 self.assertEqual(status, 404)
                 result = self.move(source, ids, target)
-                left, arrived = self.browse(source), self.browse(target)
+                left = self.browse(source)
+                arrived = self.browse(target)
                 self.assertCountEqual(numbers(left + arrived), range(4), result)
                 self.assertCountEqual(result["failed"], [message["id"] for message in left])
 
@@ -486,7 +488,8 @@ class Interface(BacklogTest):
 
     def test_a_hung_consumer_is_named_beside_a_working_one(self):
         self.declare("hoarded")
-        hung, working = self.open(), self.open()
+        hung = self.open()
+        working = self.open()
         hung.basic_consume("hoarded", print, consumer_tag="hung")
         working.basic_consume("hoarded", lambda channel, method, *_: channel.basic_ack(method.delivery_tag))
 

@@ -74,7 +74,8 @@ class Exits(SharedClusterTest):
         eventually("in the metrics", lambda: any(series in node.text("/metrics") for node in self.cluster.nodes))
 
     def test_a_restore_skips_the_messages_that_their_queue_still_has(self):
-        node, backup = self.cluster.nodes[0], self.enterContext(tempfile.TemporaryDirectory())
+        node = self.cluster.nodes[0]
+        backup = self.enterContext(tempfile.TemporaryDirectory())
         node.warren("vhost", "add", "restored")
         node.put("/api/permissions/restored/guest", {"configure": ".*", "write": ".*", "read": ".*"})
         self.channel = self.enterContext(node.channel(confirm=True, virtual_host="restored"))

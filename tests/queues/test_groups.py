@@ -45,7 +45,8 @@ class Ledger:
 
     def consume(self, node, queue, seed):
         """Holds deliveries for a while, and answers them in random order, some with a requeue."""
-        choice, held = random.Random(seed), []
+        choice = random.Random(seed)
+        held = []
         with contextlib.suppress(*CONNECTION_ERRORS), node.connect() as connection:
             channel = connection.channel()
             channel.basic_qos(prefetch_count=5)
@@ -77,7 +78,8 @@ class Failover(unittest.TestCase):
             leader = cluster.leader_of("q")
             survivors = cluster.others(leader)
             bodies = [f"g{group}-{number}" for number in range(30) for group in range(12)]
-            channel, ledger = confirming(survivors[0].connect()), Ledger()
+            channel = confirming(survivors[0].connect())
+            ledger = Ledger()
             publish(channel, "q", bodies[:300])
             # One group stays blocked through the failover.
             blocker = confirming(survivors[1].connect())

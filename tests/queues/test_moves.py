@@ -88,7 +88,8 @@ class Targets(MoveTest):
     def test_unacknowledged_messages_keep_their_room(self):
         for route, limit in itertools.product(ROUTES, ({"x-max-length": 5}, {"x-max-length-bytes": 40})):
             with self.subTest(route=route, limit=limit):
-                target, consumer = self.new_queue(limit, range(2)), self.open(0)
+                target = self.new_queue(limit, range(2))
+                consumer = self.open(0)
                 for _ in range(2):
                     amqp.get(consumer, target)
                 self.assert_takes(route, target, 3)
@@ -99,7 +100,8 @@ class Targets(MoveTest):
     def test_a_small_message_does_not_overtake_a_refused_one(self):
         for route, mode in itertools.product(ROUTES, ("drop-head", "reject-publish")):
             with self.subTest(route=route, mode=mode):
-                source, target = self.new_queue(numbers=[0]), self.new_queue({"x-max-length-bytes": 40, "x-overflow": mode})
+                source = self.new_queue(numbers=[0])
+                target = self.new_queue({"x-max-length-bytes": 40, "x-overflow": mode})
                 self.fill(source, [1], size=100)
                 self.fill(source, [2])
                 self.move(route, source, target)
@@ -120,7 +122,8 @@ class Targets(MoveTest):
     def test_a_full_partition_drops_nothing(self):
         for route in ROUTES:
             with self.subTest(route):
-                source, target = self.new_queue(numbers=range(20)), self.new_queue({"x-partitions": 2, "x-max-length": 8})
+                source = self.new_queue(numbers=range(20))
+                target = self.new_queue({"x-partitions": 2, "x-max-length": 8})
                 moved, left = self.move(route, source, target)
                 self.assertEqual((len(self.numbers(target)), len(self.numbers(source))), (moved, left))
                 self.assertGreater(moved, 0)
@@ -130,7 +133,8 @@ class Targets(MoveTest):
         keyed = pika.BasicProperties(delivery_mode=2, headers={"x-deduplication-header": "same"})
         for route, arguments in itertools.product(ROUTES, ({"x-selector": "colour = 'red'"}, {"x-message-deduplication": True})):
             with self.subTest(route=route, arguments=arguments):
-                source, target = self.new_queue(numbers=range(3), properties=keyed), self.new_queue(arguments)
+                source = self.new_queue(numbers=range(3), properties=keyed)
+                target = self.new_queue(arguments)
                 self.assertEqual((self.move(route, source, target), self.numbers(target)), ((3, 0), [0, 1, 2]))
 
     def test_a_target_that_would_not_keep_messages_gets_none(self):
@@ -183,7 +187,8 @@ class Sources(MoveTest):
         self.assertIn(f"moved 2 messages\n1 not moved: queue '{work}' has no room", redrive.stdout)
 
     def test_a_move_stops_at_the_first_batch_that_fails(self):
-        source, target = self.backlog(2500), self.new_queue({"x-max-length": 1200})
+        source = self.backlog(2500)
+        target = self.new_queue({"x-max-length": 1200})
         result = self.post(source, "move", {"to": target})
         self.assertEqual((result["moved"], result["more"], result["left"].pop(STOPPED)), (1200, 0, 500))
         self.assertEqual(list(result["left"].values()), [800])
@@ -191,14 +196,16 @@ class Sources(MoveTest):
         self.assertEqual(amqp.numbers(amqp.take(self.channel, source, 1300)), list(range(1200, 2500)))
 
     def test_the_command_sends_no_request_after_one_that_failed(self):
-        source, target = self.backlog(1001), self.new_queue({"x-max-length": 2})
+        source = self.backlog(1001)
+        target = self.new_queue({"x-max-length": 2})
         ids = [it["id"] for it in self.node.report("queues", "browse", source, "--count", "1001")["messages"]]
         move = self.node.attempt("queues", "move", source, *ids, "--to", target)
         self.assertEqual((move.returncode, self.numbers(target)), (1, [0, 1]))
         self.assertIn(f"{ids[-1]} failed: {STOPPED}", move.stdout)
 
     def test_a_move_takes_the_ready_messages_of_all_partitions_of_a_paused_queue(self):
-        source, target = self.new_queue({"x-partitions": 3}, range(12)), self.new_queue()
+        source = self.new_queue({"x-partitions": 3}, range(12))
+        target = self.new_queue()
         held = int(amqp.get(self.channel, source)[2])
         self.node.warren("queues", "pause", source)
         self.assertEqual(self.post(source, "move", {"to": target, "count": 5}), {"moved": 5, "left": {}, "more": 0})
@@ -221,7 +228,8 @@ class Interruptions(MoveTest):
 
     def fail_over(self, victim_of):
         """Kills the leader of the source or the target during a move, and repeats the move until the target is full."""
-        source, target = self.backlog(self.COUNT, NO_RETURNS), next(NAMES)
+        source = self.backlog(self.COUNT, NO_RETURNS)
+        target = next(NAMES)
         self.declare(target, {"x-max-length": self.COUNT - 100}, self.open(2))
         leaders = [self.cluster.leader_of(queue) for queue in (source, target)]
         self.assertIsNot(*leaders)
@@ -237,7 +245,8 @@ class Interruptions(MoveTest):
             self.addCleanup(self.restart, victim, source, target)
         self.assertTrue(move.result(TIMEOUT)["left"])
         eventually("the target is full", lambda: "has no room" in str(self.post(source, "move", {"to": target})["left"]))
-        arrived, left = self.take_all(target), self.take_all(source)
+        arrived = self.take_all(target)
+        left = self.take_all(source)
         self.assertEqual(len(arrived), self.COUNT - 100)
         # One batch may have been copied twice.
         self.assertEqual(list(dict.fromkeys(arrived + left)), list(range(self.COUNT)))
@@ -255,7 +264,8 @@ class Interruptions(MoveTest):
         self.fail_over(victim_of=1)
 
     def test_the_deletion_of_the_target_stops_the_move(self):
-        source, target = self.backlog(self.COUNT), self.new_queue()
+        source = self.backlog(self.COUNT)
+        target = self.new_queue()
         move = self.start_move(source, target)
         self.channel.queue_delete(target)
         result = move.result(TIMEOUT)

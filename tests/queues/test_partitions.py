@@ -131,7 +131,9 @@ class Partitions(unittest.TestCase):
         self.declare("shared-b")
         for queue in ("shared-a", "shared-b"):
             send(channel, queue, range(60))
-        consumer, held, most = connect(self.nodes[1]), [], 0
+        consumer = connect(self.nodes[1])
+        held = []
+        most = 0
         consumer.basic_qos(prefetch_count=3, global_qos=True)
         for queue in ("shared-a", "shared-b"):
             consumer.basic_consume(queue, lambda _, method, *__: held.append(method.delivery_tag))

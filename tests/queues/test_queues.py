@@ -84,7 +84,9 @@ class Queues(SharedClusterTest):
             self.assertEqual((taken, self.ready("unique")), (body, 0))
 
     def test_a_channel_wide_prefetch_leaves_the_rest_ready(self):
-        queues, worker, got = ["shared.1", "shared.2", "shared.3"], self.open(1), []
+        queues = ["shared.1", "shared.2", "shared.3"]
+        worker = self.open(1)
+        got = []
         worker.basic_qos(prefetch_count=2, global_qos=True)
         for queue in queues:
             self.declare(queue)
@@ -97,7 +99,9 @@ class Queues(SharedClusterTest):
 
     def test_a_single_active_consumer_gets_its_predecessors_messages_first(self):
         self.declare("succession", {"x-single-active-consumer": True})
-        first, held, got = self.open(1), [], []
+        first = self.open(1)
+        held = []
+        got = []
         first.basic_qos(prefetch_count=1)
         first.basic_consume("succession", lambda *it: held.append(it[3]))
         self.open(2).basic_consume("succession", lambda *it: got.append(it[3]), auto_ack=True)
@@ -109,7 +113,9 @@ class Queues(SharedClusterTest):
         self.assertEqual(got, [b"1", b"2", b"3"])
 
     def test_a_new_leader_keeps_retry_delays_sizes_and_auto_delete(self):
-        leader, declarer, survivor = self.cluster.nodes[2], self.open(2), self.cluster.nodes[0]
+        leader = self.cluster.nodes[2]
+        declarer = self.open(2)
+        survivor = self.cluster.nodes[0]
         local = {"x-queue-leader-locator": "client-local"}
         declarer.queue_declare("delayed", durable=True, arguments=local | {"x-delayed-retry-min": 5_000})
         declarer.queue_declare("mixed", durable=True, arguments=local)
@@ -121,7 +127,8 @@ class Queues(SharedClusterTest):
         self.publish("mixed", "x" * 50_000, *["small"] * 100)
         size = eventually("counted", lambda: self.field("mixed", "messages") == 101 and self.field("mixed", "message_bytes"))
         self.publish("delayed", "job")
-        tag, returned = self.take("delayed")[0].delivery_tag, time.monotonic()
+        tag = self.take("delayed")[0].delivery_tag
+        returned = time.monotonic()
         self.channel.basic_nack(tag)
         self.ready("delayed")
         leader.kill()
@@ -136,8 +143,11 @@ class Queues(SharedClusterTest):
             eventually("in sync again", in_sync(leader, "mixed", 3))
 
     def test_an_idle_single_active_consumer_survives_a_failover(self):
-        leader, declarer, workers = self.cluster.nodes[2], self.open(2), [self.open(0), self.open(1)]
-        queues, got = ["single.0", "single.1"], []
+        leader = self.cluster.nodes[2]
+        declarer = self.open(2)
+        workers = [self.open(0), self.open(1)]
+        queues = ["single.0", "single.1"]
+        got = []
         for first, queue in enumerate(queues):
             arguments = QUORUM | {"x-single-active-consumer": True, "x-queue-leader-locator": "client-local"}
             declarer.queue_declare(queue, durable=True, arguments=arguments)

@@ -42,7 +42,8 @@ class Current(SharedClusterTest):
         return got
 
     def test_consumer_timeouts(self):
-        short, holders = {"x-consumer-timeout": 1000}, {}
+        short = {"x-consumer-timeout": 1000}
+        holders = {}
         self.policy("timed.policy", {"consumer-timeout": 1000})
         for queue, of_queue, of_consumer in (("timed.policy", {}, {}), ("timed.queue", short, {}), ("timed.consumer", {}, short),
                                              ("timed.not", short, {"x-consumer-timeout": 600_000})):
@@ -146,7 +147,8 @@ class Current(SharedClusterTest):
         for channel in (self.open(1), self.open(2)):
             for key in "abcdefgh":
                 channel.basic_publish("shards", key, key)
-        first, second = set(self.drain("shard.0")), set(self.drain("shard.1"))
+        first = set(self.drain("shard.0"))
+        second = set(self.drain("shard.1"))
         self.assertTrue(first and second and not first & second, (first, second))
 
     def test_a_history_is_replayed_through_exchanges_and_over_http(self):
@@ -183,7 +185,8 @@ class Current(SharedClusterTest):
         self.assertEqual((self.field("bare", "durable"), self.field("untyped", "type")), (True, "classic"))
 
     def test_priorities_filters_and_histories_survive_a_failover(self):
-        leader, declarer = self.cluster.nodes[2], self.open(2)
+        leader = self.cluster.nodes[2]
+        declarer = self.open(2)
         self.policy("x-recent-history:recent", {"queue-leader-locator": "client-local"})
         declarer.exchange_declare("recent", "x-recent-history", arguments={"x-recent-history-length": 3})
         self.declare("ranked", QUORUM | HERE, declarer)

@@ -86,7 +86,8 @@ class Following43(Queues):
         """rabbit_fifo:incr_msg_headers"""
         self.limited("counts", 5)
         self.channel.basic_nack(self.take("counts")[0])
-        client, seen = self.amqp10(), []
+        client = self.amqp10()
+        seen = []
         receiver = client.receiver("/queues/counts", 10)
         for outcome, fields in (("released", {}), ("modified", {"failed": True}), ("accepted", {})):
             got = receiver.receive()
@@ -100,7 +101,8 @@ class Following43(Queues):
             queue = f"retry.{kind}"
             self.declare(queue, QUORUM | {"x-delayed-retry-type": kind, "x-delayed-retry-min": HOUR})
             self.publish(queue, *"njcr")
-            holder, client = self.open(0), self.amqp10()
+            holder = self.open(0)
+            client = self.amqp10()
             nacked, rejected, _ = (self.take(queue, holder)[0] for _ in range(3))
             receiver = client.receiver(f"/queues/{queue}", 1)
             client.settle("released", receiver.receive().id)
@@ -156,7 +158,9 @@ class Following43(Queues):
         self.limited("timed", 0)
         self.declare("patient", QUORUM)
         self.publish("patient", "job")
-        holder, cancelled, held = self.open(1), [], []
+        holder = self.open(1)
+        cancelled = []
+        held = []
         holder.add_on_cancel_callback(lambda frame: cancelled.append(frame.method.consumer_tag))
         for queue, arguments in (("timed", {"x-consumer-timeout": 500}), ("patient", None)):
             holder.basic_consume(queue, lambda _, method, *__: held.append(method.delivery_tag), consumer_tag=queue, arguments=arguments)
@@ -218,7 +222,8 @@ class Following43(Queues):
 class DisconnectedConsumers(Queues):
     def test_a_quorum_queue_keeps_their_messages_until_the_timeout(self):
         """The release notes, on `consumer_disconnected_timeout`."""
-        observer, victim = self.cluster.nodes[0], self.cluster.nodes[2]
+        observer = self.cluster.nodes[0]
+        victim = self.cluster.nodes[2]
         local = QUORUM | {"x-queue-leader-locator": "client-local"}
         observer.put("/api/policies/%2F/held", {"pattern": "^by-policy$", "definition": {"consumer-disconnected-timeout": HOUR}})
         queues = {"by-policy": local, "by-argument": local | {"x-consumer-disconnected-timeout": HOUR}, "default": local}

@@ -13,7 +13,8 @@ from tests.support.cluster import TIMEOUT, Cluster, eventually
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
 
 POLICY = pathlib.Path(__file__).parents[2] / "deploy/federation.toml"
-EXCHANGE, QUEUE = "prices.x", "orders.q"
+EXCHANGE = "prices.x"
+QUEUE = "orders.q"
 
 
 def link(cluster: Cluster, name: str, state: str):

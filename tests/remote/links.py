@@ -121,7 +121,8 @@ class Flow:
 
 def flows(berlin: Machines, paris: Machines, rate: float) -> list[Flow]:
     """All clients are at the third node, which leads nothing."""
-    here, there = berlin.nodes[2], paris.nodes[2]
+    here = berlin.nodes[2]
+    there = paris.nodes[2]
     for node, queues, exchanges in (
         (here, ("archive.x", "orders.x", "jobs.x", "copy of prices", "copy of news"), ("prices.x", "news.x")),
         (there, ("archive.x", "orders.x", "jobs.x", "copy of news"), ("prices.x", "news.x")),
@@ -285,7 +286,8 @@ def check_deliveries(all_flows: list[Flow]) -> None:
         for consumer in flow.consumers:
             consumer.stop()
         confirmed = sum(len(publisher.confirmed) for publisher in flow.publishers)
-        duplicates, reordered = flow.duplicates(), sum(consumer.reordered for consumer in flow.consumers)
+        duplicates = flow.duplicates()
+        reordered = sum(consumer.reordered for consumer in flow.consumers)
         print(f"{flow.name}: {confirmed} confirmed, {duplicates} duplicates")
         if flow.exactly_once and duplicates:
             problems.append(f"{duplicates} of {flow.name} arrived twice")

@@ -33,7 +33,9 @@ class Receiver(threading.Thread):
 
     def __init__(self, vhost: Vhost, received: set[str]):
         super().__init__(daemon=True)
-        self.received, self.headers, self.over = received, {}, threading.Event()
+        self.received = received
+        self.headers = {}
+        self.over = threading.Event()
         declare_federated(vhost)
         self.connection = vhost.connect()
         channel = self.connection.channel()
@@ -87,7 +89,8 @@ class Replacement(unittest.TestCase):
         cls.hub, cls.branch = (cls.enterClassContext(Cluster(nodes=1, name=name)).nodes[0] for name in ("hub", "branch"))
 
     def setUp(self):
-        self.received, self.publishers = set(), []
+        self.received = set()
+        self.publishers = []
 
     def vhost(self, node, role: str) -> Vhost:
         return Vhost(node, f"{self._testMethodName[5:]} {role}")
@@ -161,7 +164,8 @@ class Replacement(unittest.TestCase):
             self.await_confirms(publishers)
 
         run()
-        objects, headers = link_objects(up), at_rabbitmq.comparable_headers()
+        objects = link_objects(up)
+        headers = at_rabbitmq.comparable_headers()
         switch_off(old)
         new = self.link(warren, up, "hub")
         warren.await_links(2)

@@ -27,7 +27,8 @@ from tests.support.cluster import TIMEOUT, Cluster, NotYet, eventually, free_por
 
 # The sample's shovels go from a queue to one of the same name.
 SAMPLE = (pathlib.Path(__file__).parents[2] / "deploy/remote.toml").read_text()
-ARCHIVE, FAR = "archive.orders", "shovel.far"
+ARCHIVE = "archive.orders"
+FAR = "shovel.far"
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
 
 
@@ -125,7 +126,8 @@ def kill_both_ends(near: Cluster, far: Cluster, count: int) -> None:
 
     def runs_on_the_leader() -> str:
         """A busy machine may replace the leader, and the shovel follows it."""
-        link, queue = runs(one, ARCHIVE)(), in_sync(one, ARCHIVE, 3)()
+        link = runs(one, ARCHIVE)()
+        queue = in_sync(one, ARCHIVE, 3)()
         if not (link and queue and link["node"] == queue["leader"]):
             raise NotYet(link, queue)
         return link["node"]
@@ -193,7 +195,8 @@ def full_target(node, count: int) -> None:
     time.sleep(4)  # The target rejects several retries in this time.
     # A dropped message would lower the lag permanently, whereas a slow leader only delays the report.
     eventually("still blocked", is_blocked)
-    began, seen = time.monotonic(), []
+    began = time.monotonic()
+    seen = []
     with node.connect() as connection:
         for method, _, body in connection.channel().consume("full.b", auto_ack=True, inactivity_timeout=TIMEOUT):
             assert method, f"only {len(seen)} of {count} messages arrived"
@@ -301,7 +304,8 @@ def encrypted(near, far, count: int) -> None:
 def by_certificate(near, count: int) -> None:
     """With `auth_mechanism=external`, a shovel logs in with its certificate instead of as guest."""
     with tempfile.TemporaryDirectory() as directory:
-        authority, port = Authority(pathlib.Path(directory)), free_port()
+        authority = Authority(pathlib.Path(directory))
+        port = free_port()
         with Cluster(f"tls.listen=127.0.0.1:{port}", *authority.node_settings(), nodes=1) as far:
             node = far.nodes[0]
             node.warren("user", "add", "shop", "unknown to it")

@@ -48,7 +48,9 @@ class LossySocket:
     """The relay's socket to the node."""
 
     def __init__(self, relay: LossyRelay, socket):
-        self.relay, self.socket, self.shutdown = relay, socket, socket.shutdown
+        self.relay = relay
+        self.socket = socket
+        self.shutdown = socket.shutdown
 
     def sendall(self, data: bytes) -> None:
         if not self.relay.is_dropping:
@@ -252,7 +254,8 @@ def accepts_clients(node: Node) -> bool:
 
 def lost_site(a: Cluster, b: Cluster, relays: list[LossyRelay], rate: float) -> None:
     """`warren site reclaim` releases the messages that were consigned to a lost site."""
-    publisher, received = Publisher(b.nodes, "lost", rate, "", QUEUE), []
+    publisher = Publisher(b.nodes, "lost", rate, "", QUEUE)
+    received = []
     publisher.start()
     at_a = Consumer(a.nodes[0], received)
     eventually("moving", moved(at_a, "lost"))

@@ -27,7 +27,8 @@ from tests.replication import haproxy
 from tests.support.amqp import take
 from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, eventually, in_sync
 
-EXCHANGE, QUEUE = "news.x", "copy"
+EXCHANGE = "news.x"
+QUEUE = "copy"
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True})
 
 # One file for both sites, berlin and paris.
@@ -51,7 +52,9 @@ class Relay:
     """A TCP relay to one node, which simulates network outages."""
 
     def __init__(self, node: Node):
-        self.node, self.is_open, self.lock = node, True, threading.Lock()
+        self.node = node
+        self.is_open = True
+        self.lock = threading.Lock()
         self.sockets: set[socket.socket] = set()
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
@@ -104,7 +107,8 @@ class Relay:
     def cut(self) -> int:
         """Closes all connections, and rejects new ones. Returns the number of sockets that were open."""
         with self.lock:
-            self.is_open, sockets = False, list(self.sockets)
+            self.is_open = False
+            sockets = list(self.sockets)
         for end in sockets:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
@@ -123,7 +127,8 @@ class Relay:
 def two_sites(sample: str, relay=Relay):
     """Yields berlin, paris, the relays to all their nodes, and the sample policy with the ports of those relays."""
     with Cluster(name="berlin") as a, Cluster(name="paris") as b:
-        relays, policy = [], sample
+        relays = []
+        policy = sample
         for site in tomllib.loads(sample)["policy"][0]["multi-active"]["sites"]:
             for uri, node in zip(site["uri"], {"berlin": a, "paris": b}[site["name"]].nodes, strict=True):
                 relays.append(relay(node))
@@ -139,9 +144,13 @@ class Publisher(threading.Thread):
 
     def __init__(self, nodes: list[Node], name: str, rate: float, exchange: str = EXCHANGE, key: str = "k"):
         super().__init__(daemon=True)
-        self.nodes, self.name, self.pause, self.to = nodes, name, 1 / rate, (exchange, key)
+        self.nodes = nodes
+        self.name = name
+        self.pause = 1 / rate
+        self.to = (exchange, key)
         self.confirmed: dict[int, float] = {}
-        self.tried, self.over = 0, threading.Event()
+        self.tried = 0
+        self.over = threading.Event()
         # While it is set, nothing is published.
         self.paused = threading.Event()
 

@@ -151,10 +151,15 @@ class Standby(unittest.TestCase):
         for name, node in zip(queues, berlin.nodes, strict=True):
             node.declare(name)
         follow(paris, berlin)
-        confirmed, consumed, done, gaps, errors = [], [], threading.Event(), [], {}
+        confirmed = []
+        consumed = []
+        done = threading.Event()
+        gaps = []
+        errors = {}
 
         def work():
-            number, last = 0, time.monotonic()
+            number = 0
+            last = time.monotonic()
             while not done.wait(0.02):
                 for site in (berlin, paris):
                     try:
@@ -345,7 +350,8 @@ class Standby(unittest.TestCase):
 
     def test_a_changed_number_of_replicas_is_replicated_and_restored(self):
         berlin, paris = self.sites(2)
-        node, arguments = berlin.nodes[0], {"orders": {"x-quorum-initial-group-size": 1}, "audit": {}}
+        node = berlin.nodes[0]
+        arguments = {"orders": {"x-quorum-initial-group-size": 1}, "audit": {}}
 
         def declare(name):
             node.declare(name, {"x-queue-type": "quorum", **arguments[name]})

@@ -56,7 +56,8 @@ class OneNode(unittest.TestCase):
         self.assertEqual(self.vhost.bodies("copy", len(bodies)), list(bodies))
 
     def remote(self, **settings) -> tuple[Vhost, Relay]:
-        source, relay = declare(Vhost(self.node, self.vhost.name + " source")), Relay(self.node)
+        source = declare(Vhost(self.node, self.vhost.name + " source"))
+        relay = Relay(self.node)
         self.addCleanup(relay.close)
         self.publish("old", vhost=source)
         start(self.vhost, {"src-uri": source.uri(relay.port)} | settings)
@@ -80,7 +81,8 @@ class OneNode(unittest.TestCase):
         self.expect("0", "1", "2")
 
     def amqp10_source(self, *bodies: str) -> tuple[Vhost, Relay]:
-        source, relay = declare(Vhost(self.node, self.vhost.name + "-source")), Relay(self.node)
+        source = declare(Vhost(self.node, self.vhost.name + "-source"))
+        relay = Relay(self.node)
         self.addCleanup(relay.close)
         self.publish(*bodies, vhost=source)
         start(self.vhost, FROM_AMQP10 | {"src-uri": source.uri(relay.port)})

@@ -12,7 +12,9 @@ class Vhost:
     """Creates the virtual host unless it exists. `node` needs the attributes `host`, `port` and `http`."""
 
     def __init__(self, node, name: str):
-        self.node, self.name, self.path = node, name, urllib.parse.quote(name, safe="")
+        self.node = node
+        self.name = name
+        self.path = urllib.parse.quote(name, safe="")
         request(f"{node.http}/api/vhosts/{self.path}", "PUT", {}).close()
         self.put("permissions", "guest", {"configure": ".*", "write": ".*", "read": ".*"})
         self.connection = None

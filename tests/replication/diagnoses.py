@@ -28,7 +28,8 @@ def starved(nodes: list[Node], pause_seconds: float):
     ended = threading.Event()
 
     def starve(node: Node) -> None:
-        pid, chance = node.live_pid(), random.Random(node.name)
+        pid = node.live_pid()
+        chance = random.Random(node.name)
         while not ended.wait(0.4):
             os.kill(pid, signal.SIGSTOP)
             ended.wait(pause_seconds * chance.uniform(0.5, 1.5))

@@ -88,7 +88,8 @@ class Publisher(Client):
 
     def __init__(self, node, bodies, window):
         super().__init__(node)
-        self.bodies, self.window = bodies, window
+        self.bodies = bodies
+        self.window = window
         self.todo = collections.deque(range(len(bodies)))
         self.pending: collections.OrderedDict[int, int] = collections.OrderedDict()
         self.confirmed = bytearray(len(bodies))
@@ -119,7 +120,8 @@ class Publisher(Client):
 
     def on_confirm(self, frame):
         now = time.monotonic()
-        self.gap, self.last = max(self.gap, now - self.last), now
+        self.gap = max(self.gap, now - self.last)
+        self.last = now
         method = frame.method
         if method.multiple:
             numbers = []
@@ -147,7 +149,9 @@ class Consumer(Client):
 
     def __init__(self, node, bodies, prefetch=500, acks=50):
         super().__init__(node)
-        self.bodies, self.prefetch, self.acks = bodies, prefetch, acks
+        self.bodies = bodies
+        self.prefetch = prefetch
+        self.acks = acks
         self.times = bytearray(len(bodies))
         self.distinct = self.delivered = self.doubled = self.disordered = self.damaged = 0
         self.newest = -1
@@ -191,11 +195,13 @@ class Consumer(Client):
 
 def await_progress(what, publisher, look, timeout):
     """Waits for a condition, and gives up after `timeout` seconds without progress."""
-    moved, before = time.monotonic(), None
+    moved = time.monotonic()
+    before = None
     while not look():
         now = (publisher.count, what())
         if now != before:
-            moved, before = time.monotonic(), now
+            moved = time.monotonic()
+            before = now
         if time.monotonic() - moved > timeout:
             return False
         time.sleep(0.02)
@@ -231,7 +237,8 @@ def drill(cluster, options) -> list[str]:
     queue = eventually("in sync", in_sync(cluster.nodes[0], QUEUE, len(cluster.nodes)))
     leader = cluster.named(queue["leader"])
     survivors = cluster.others(leader)
-    publisher, consumer = Publisher(survivors[0], bodies, options.window), Consumer(survivors[-1], bodies)
+    publisher = Publisher(survivors[0], bodies, options.window)
+    consumer = Consumer(survivors[-1], bodies)
     print(f"{len(bodies)} messages, {leader.name} leads; "
           f"publisher at {survivors[0].name}, consumer at {survivors[-1].name}")
     started = time.monotonic()

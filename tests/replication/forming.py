@@ -42,7 +42,8 @@ def memberships(cluster: Cluster) -> set[tuple[str, ...]]:
 
 def headless_service(ports: int, seed: int, expected: int | None) -> float:
     """The only seed resolves to all nodes, which start in any order, seconds apart."""
-    rng, names = random.Random(seed), ["warren-0", "warren-1", "warren-2"]
+    rng = random.Random(seed)
+    names = ["warren-0", "warren-1", "warren-2"]
     with configured(ports, names, ["warren"], expected) as cluster:
         for node in rng.sample(cluster.nodes, len(names)):
             start(cluster, node, {"warren": ADDRESSES})

@@ -75,7 +75,8 @@ class Client:
                     self.channel().basic_publish("", QUEUE, b"%d" % number, properties, mandatory=True)
                     break
                 except CONNECTION_ERRORS:
-                    self.connection, self.broken = None, self.broken + 1
+                    self.connection = None
+                    self.broken = self.broken + 1
                     if time.monotonic() > began + 60:
                         raise
                     time.sleep(0.1)

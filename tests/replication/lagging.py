@@ -125,7 +125,8 @@ def drained(cluster, messages, max_lag):
     """The queue is empty; it moves to a backup that trails, under load."""
     third = cluster.nodes[2]
     row = eventually("a backup that trails", running_with(third, "trailing"))
-    primary, backup = cluster.named(row["leader"]), cluster.named(*row["trailing"])
+    primary = cluster.named(row["leader"])
+    backup = cluster.named(*row["trailing"])
     publisher = amqp.PipelinedPublisher(third, QUEUE)
     process = backup.pid
     behind = 0

@@ -71,7 +71,8 @@ class Suspicion(unittest.TestCase):
     def test_a_node_without_its_cluster_sends_its_clients_away(self):
         cluster = self.enterContext(Cluster('cluster.outage-grace="1s"'))
         alone, *others = cluster.nodes
-        idle, owner = alone.connect(), alone.connect()
+        idle = alone.connect()
+        owner = alone.connect()
         owner.channel().queue_declare("mine", exclusive=True)
         with frozen(*others):
             self.assertIn("connect to another node", await_close(idle))

@@ -36,7 +36,8 @@ class Publisher(amqp.PipelinedPublisher):
 
     def __init__(self, node, rate):
         super().__init__(node, QUEUE)
-        self.rate, self.going = rate, True
+        self.rate = rate
+        self.going = True
         self.connection.ioloop.add_callback_threadsafe(self.tick)
 
     def tick(self):
@@ -50,7 +51,8 @@ class Consumer(amqp.Consumer):
 
     def __init__(self, node):
         super().__init__(node, QUEUE, prefetch=100)
-        self.received, self.times = [], []
+        self.received = []
+        self.times = []
         self.start()
 
     def handle(self, channel, method, _, body):
@@ -95,7 +97,8 @@ def main():
         apply(ask, mode, settings)
         ask.declare(QUEUE)
         eventually("where it begins", settled(ask, mode, nodes))
-        consumer, publisher = Consumer(cluster.nodes[3]), Publisher(cluster.nodes[0], given.rate)
+        consumer = Consumer(cluster.nodes[3])
+        publisher = Publisher(cluster.nodes[0], given.rate)
         await_count("delivered", lambda: len(consumer.received), given.rate)
         for what, mode, settings, nodes in PLANS[1:]:
             begin = time.monotonic()

@@ -77,7 +77,8 @@ class CorrectedClock(unittest.TestCase):
         """Schedules a message. Returns by how many seconds its delay begins after its confirm, or before its publish if negative."""
         with self.node.channel(confirm=True) as channel:
             channel.exchange_declare(exchange, "x-delayed-message", durable=True, arguments={"x-delayed-type": "fanout"})
-            before, name = time.time(), str(time.monotonic_ns())
+            before = time.time()
+            name = str(time.monotonic_ns())
             channel.basic_publish(exchange, "", b"", pika.BasicProperties(message_id=name, headers={"x-delay": DAY * 1000}))
             after = time.time()
         scheduled = self.node.get(f"/api/exchanges/%2F/{exchange}/scheduled?count=1000")["messages"]

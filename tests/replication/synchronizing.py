@@ -11,7 +11,8 @@ import time
 from tests.support import amqp
 from tests.support.cluster import Cluster, eventually, in_sync
 
-OURS, THEIRS = "ours", "theirs"
+OURS = "ours"
+THEIRS = "theirs"
 POLICY = """
 [[policy]]
 name = "ours"

@@ -17,7 +17,8 @@ from tests.support.disks import UNSHARE, has_mount_namespaces
 INSIDE = "WARREN_TEST_DISK"
 QUEUES = ("consumed", "purged", "deleted")
 # Entries of this size are stored in RocksDB's tables.
-SIZE, MESSAGES = 3000, 10_000
+SIZE = 3000
+MESSAGES = 10_000
 
 
 def run_on_own_disk() -> int:

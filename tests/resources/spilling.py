@@ -49,7 +49,8 @@ def run(backlog: backlogs.Backlog, size: int, environment: dict[str, str]) -> st
 
 def end_backlogs_that_cannot_be_consumed() -> None:
     """Commits and cancels messages during a memory alarm, which must still block other publishes with those headers."""
-    prepared, size = backlogs.Prepared(), 1_000
+    prepared = backlogs.Prepared()
+    size = 1_000
     with Cluster(nodes=1) as cluster:
         prepared.fill(node := cluster.nodes[0], size)
         with Bulk(node) as client:

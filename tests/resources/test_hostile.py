@@ -35,7 +35,8 @@ class Harm:
     def __init__(self, node):
         self.node = node
         self.stop = threading.Event()
-        self.times, self.has_connected = 0, False
+        self.times = 0
+        self.has_connected = False
 
     def dial(self) -> socket.socket:
         raw = socket.create_connection((self.node.host, self.node.port), timeout=5)
@@ -205,7 +206,9 @@ class Hostile(unittest.TestCase):
             for harm in harms:
                 self.addCleanup(harm.stop.set)
                 eventually(f"attacked by {type(harm).__name__}", lambda harm=harm: harm.has_connected)
-            slowest, most, count = 0.0, 0, 0
+            slowest = 0.0
+            most = 0
+            count = 0
             until = time.monotonic() + SECONDS
             while time.monotonic() < until or count < ROUND_TRIPS:
                 began = time.monotonic()

@@ -15,7 +15,8 @@ class Secrets(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster())
         self.file: pathlib.Path = self.cluster.data / "secret"
-        self.old, self.new = self.file.read_text().strip(), secrets.token_hex(32)
+        self.old = self.file.read_text().strip()
+        self.new = secrets.token_hex(32)
 
     def write(self, nodes, *lines: str) -> None:
         """Replaces the shared file, and waits until these nodes have read it."""
@@ -33,7 +34,8 @@ class Secrets(unittest.TestCase):
         eventually("serving", lambda: outdated.status("GET", "/health") == 200)
         first.declare("orders", {"x-queue-type": "quorum"})
         self.cluster.leader_of("orders")
-        confirmed, stop = [], threading.Event()
+        confirmed = []
+        stop = threading.Event()
         self.addCleanup(stop.set)
 
         def publish(node) -> None:

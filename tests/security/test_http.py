@@ -39,7 +39,8 @@ class Http(unittest.TestCase):
         cls.server = cls.enterClassContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         threading.Thread(target=cls.server.serve_forever, daemon=True).start()
         cls.addClassCleanup(cls.server.shutdown)
-        cls.url, cls.metrics = f"http://127.0.0.1:{cls.server.server_port}", free_port()
+        cls.url = f"http://127.0.0.1:{cls.server.server_port}"
+        cls.metrics = free_port()
         settings = (f'http.cors-origins=["{ORIGIN}"]', f'oauth.jwks-url="{cls.url}/keys"', f'http.metrics-listen="127.0.0.1:{cls.metrics}"')
         [cls.node] = cls.enterClassContext(Cluster(*settings, nodes=1)).nodes
 

@@ -78,7 +78,8 @@ class Tenants(unittest.TestCase):
 
     def test_links_need_their_creators_permissions(self):
         self.channel(self.own, "a", "b")
-        path, foreign = f"parameters/shovel/{self.own}/s", f"access to vhost '{self.other}' refused"
+        path = f"parameters/shovel/{self.own}/s"
+        foreign = f"access to vhost '{self.other}' refused"
         self.refused(400, foreign, "PUT", path, shovel(self.other, "a", self.own, "b"))
         self.refused(400, foreign, "PUT", path, shovel(self.own, "a", self.other, "b"))
         fallback = {"src-uri": [f"amqp:///{self.own}", f"amqp:///{self.other}"]}
@@ -98,7 +99,8 @@ class Tenants(unittest.TestCase):
         self.assertEqual([row for row in self.must("GET", "parameters") if row["vhost"] == self.own], [])
 
     def test_a_shovel_follows_its_owners_permissions(self):
-        source, target = self.channel(self.other, "from"), self.channel(self.own, "to")
+        source = self.channel(self.other, "from")
+        target = self.channel(self.own, "to")
         self.permit(self.other)
         self.must("PUT", f"parameters/shovel/{self.own}/s", shovel(self.other, "from", self.own, "to"), user=self.user)
         source.basic_publish("", "from", b"1")
@@ -126,7 +128,8 @@ class Tenants(unittest.TestCase):
         self.link("shovels", lambda row: "not permitted" in (row["last_error"] or ""))
 
     def test_an_imported_shovel_belongs_to_the_operator(self):
-        source, target = self.channel(self.other, "from"), self.channel(self.own, "to")
+        source = self.channel(self.other, "from")
+        target = self.channel(self.own, "to")
         parameter = {"component": "shovel", "name": "s"} | shovel(self.other, "from", self.own, "to")
         self.must("POST", f"definitions/{self.own}", {"parameters": [parameter]})
         source.basic_publish("", "from", b"x")
@@ -135,7 +138,8 @@ class Tenants(unittest.TestCase):
         self.assertNotIn("owner", self.link("shovels", lambda row: True))
 
     def test_a_shovel_is_checked_for_each_exchange(self):
-        source, target = self.channel(self.other, "from"), self.channel(self.own, "victim")
+        source = self.channel(self.other, "from")
+        target = self.channel(self.own, "victim")
         source.queue_bind("from", "amq.fanout")
         target.queue_bind("victim", "amq.fanout")
         self.permit(self.other)
@@ -165,7 +169,8 @@ class Tenants(unittest.TestCase):
         self.assertEqual(self.must("GET", f"vhost-limits/{self.own}")[0]["value"], {"max-queues": 1})
 
     def test_headers_do_not_cross_a_shovel(self):
-        source, target = self.channel(self.own, "from"), self.channel(self.other, "to", "victim")
+        source = self.channel(self.own, "from")
+        target = self.channel(self.other, "to", "victim")
         self.must("PUT", f"parameters/shovel/{self.own}/s", shovel(self.own, "from", self.other, "to"))
         headers = {"CC": ["victim"], "x-notify": "victim", "kept": 1}
         source.basic_publish("", "from", b"x", pika.BasicProperties(headers=headers))
@@ -245,7 +250,8 @@ class Tenants(unittest.TestCase):
         self.assertEqual((amqp.ready(channel, "q"), amqp.ready(channel, "parked")), (1, 0))
 
     def test_changes_are_audited_when_the_client_leaves(self):
-        channel, queues = self.channel(self.own), []
+        channel = self.channel(self.own)
+        queues = []
         host, port = self.node.http.removeprefix("http://").split(":")
 
         def deleted():

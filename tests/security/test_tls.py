@@ -23,7 +23,8 @@ class Secured(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.directory = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory(prefix="warren-tls-")))
-        cls.authority, cls.port = Authority(cls.directory), free_port()
+        cls.authority = Authority(cls.directory)
+        cls.port = free_port()
         settings = f"tls.listen=127.0.0.1:{cls.port}", *cls.authority.node_settings()
         cls.cluster = cls.enterClassContext(Cluster(*settings, nodes=1))
         cls.node = cls.cluster.nodes[0]
@@ -122,7 +123,8 @@ class OpenSslDefaults(unittest.TestCase):
         authority.openssl("x509", "-req", "-in", "csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
                           "-CAcreateserial", "-days", "30", "-out", "own.pem")
         (directory / "password").write_text("sesame\n")
-        amqps, https = free_port(), free_port()
+        amqps = free_port()
+        https = free_port()
         options = (f"certificate={directory}/own.pem", f"key={directory}/key.pem", f"key-password-file={directory}/password",
                    f"authorities={authority.certificate}", "client-certificates=required")
         cluster = self.enterContext(Cluster(

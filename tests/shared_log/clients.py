@@ -19,7 +19,9 @@ from tests.stomp import wire as stomp
 from tests.stream import wire as stream
 from tests.support.cluster import TIMEOUT, NotYet, confirming, eventually
 
-KEY, TOMBSTONE, COLOR = "x-kafka-key", "x-kafka-tombstone", "x-stream-filter-value"
+KEY = "x-kafka-key"
+TOMBSTONE = "x-kafka-tombstone"
+COLOR = "x-stream-filter-value"
 
 
 def headers(record: Record, is_routed: bool = False) -> dict:
@@ -40,12 +42,17 @@ def received_sections(offset: int, message: amqp10.Message) -> tuple:
 class Protocol(contextlib.ExitStack):
     """A client of one node. The stream is bound to a fanout exchange of the same name."""
 
-    STARTS, FILTERS = ("first", "last", "next", "offset", "time"), True
-    WRITES_BATCHES, WRITES_TOMBSTONES = False, True
+    STARTS = ("first", "last", "next", "offset", "time")
+    FILTERS = True
+    WRITES_BATCHES = False
+    WRITES_TOMBSTONES = True
 
     def __init__(self, cluster, node, name: str, random):
         super().__init__()
-        self.cluster, self.node, self.name, self.random = cluster, node, name, random
+        self.cluster = cluster
+        self.node = node
+        self.name = name
+        self.random = random
 
     def keep(self, client):
         return self.enter_context(contextlib.closing(client))
@@ -67,7 +74,8 @@ class Amqp091(Protocol):
         arguments = {"x-stream-offset": read.start if start is None else start}
         if read.filter:
             arguments |= {"x-stream-filter": list(read.filter.colors), "x-stream-match-unfiltered": read.filter.unfiltered}
-        connection, arrived = self.keep(self.node.connect(heartbeat=0)), []
+        connection = self.keep(self.node.connect(heartbeat=0))
+        arrived = []
         channel = connection.channel()
         channel.basic_qos(prefetch_count=self.prefetch())
         channel.basic_consume(self.name, lambda _, *delivery: arrived.append(delivery), arguments=arguments)
@@ -100,7 +108,8 @@ class Amqp10(Protocol):
         filters = {"rabbitmq:stream-offset-spec": start}
         if read.filter:
             filters |= {"rabbitmq:stream-filter": list(read.filter.colors), "rabbitmq:stream-match-unfiltered": read.filter.unfiltered}
-        client, credit = self.connect(), self.prefetch()
+        client = self.connect()
+        credit = self.prefetch()
         link = client.receiver(f"/queues/{self.name}", filter=amqp10.symbolic({key: amqp10.Described(key, it) for key, it in filters.items()}))
 
         def take():
@@ -153,7 +162,8 @@ class Stream(Protocol):
     def write(self, records: list[Record], form: str | None = None) -> None:
         """The records of a sub-batch must have the same color."""
         forms = ["row", "named", *["plain", "gzip"] * (len({it.color for it in records}) == 1)]
-        form, client = form or self.random.choice(forms), self.connect()
+        form = form or self.random.choice(forms)
+        client = self.connect()
         assert client.code("declare_publisher", stream.u8(0), f"p{self.random.random()}" * (form == "named"), self.name) == stream.OK
         messages = [amqp10.message(it.value or b"", annotations=headers(it._replace(color=None))) for it in records]
         match form:
@@ -172,7 +182,8 @@ class Stream(Protocol):
         if read.filter:
             properties = {f"filter.{nth}": color for nth, color in enumerate(read.filter.colors)}
             properties["match-unfiltered"] = str(read.filter.unfiltered).lower()
-        client, start_of_stream = self.connect(), self.enter_context(Kafka(self.cluster, self.node, self.name, self.random)).bound(-2)
+        client = self.connect()
+        start_of_stream = self.enter_context(Kafka(self.cluster, self.node, self.name, self.random)).bound(-2)
         assert client.subscribe(0, self.name, start, self.prefetch(), **properties) == stream.OK
 
         def take():
@@ -195,11 +206,13 @@ class Transfer:
     """Presents an encoded message to the AMQP 1.0 client's decoder."""
 
     def __init__(self, payload: bytes):
-        self.id, self.payload = None, payload
+        self.id = None
+        self.payload = payload
 
 
 class Kafka(Protocol):
-    STARTS, FILTERS = ("first", "next", "offset", "time"), False
+    STARTS = ("first", "next", "offset", "time")
+    FILTERS = False
     WRITES_BATCHES = True
 
     def connect(self) -> kafka.Client:
@@ -243,7 +256,8 @@ class Kafka(Protocol):
 
 
 class Browser(Protocol):
-    STARTS, FILTERS = ("first", "offset", "time"), False
+    STARTS = ("first", "offset", "time")
+    FILTERS = False
 
     def page(self, path: str) -> dict:
         """The node reports a partition as unavailable if its leader needs more than a few seconds."""

@@ -36,9 +36,13 @@ class Log:
     """One stream and its model. Its operations run one after the other, so the model knows every offset."""
 
     def __init__(self, cluster: Cluster, seed: int, arguments: dict):
-        self.cluster, self.name, self.random = cluster, f"seed-{seed}", random.Random(seed)
-        self.model, self.is_limited = Model("x-cleanup-policy" in arguments), "x-max-length-bytes" in arguments
-        self.producer, self.history = None, []
+        self.cluster = cluster
+        self.name = f"seed-{seed}"
+        self.random = random.Random(seed)
+        self.model = Model("x-cleanup-policy" in arguments)
+        self.is_limited = "x-max-length-bytes" in arguments
+        self.producer = None
+        self.history = []
         with cluster.nodes[0].channel() as channel:
             channel.queue_declare(self.name, durable=True, arguments={"x-queue-type": "stream"} | arguments)
             channel.exchange_declare(self.name, "fanout", durable=True)
@@ -79,7 +83,8 @@ class Log:
             self.producer.list_topics(self.name, TIMEOUT)
         if not self.model.pending:
             self.producer.begin_transaction()
-        records, errors = self.records(Kafka), []
+        records = self.records(Kafka)
+        errors = []
         self.note("a transaction writes", [(it.key, it.value and len(it.value), it.color) for it in records])
         for key, value, color in records:
             self.producer.produce(self.name, value, key, 0, lambda error, _: errors.append(error), headers={COLOR: color} if color else {})

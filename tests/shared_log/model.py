@@ -49,7 +49,8 @@ class Model:
     def end_transaction(self, commit: bool) -> None:
         """The marker takes one offset."""
         self.records = dict(sorted((self.records | (self.pending if commit else {})).items()))
-        self.pending, self.end = {}, self.end + 1
+        self.pending = {}
+        self.end = self.end + 1
 
     @property
     def stable(self) -> int:
@@ -69,7 +70,8 @@ class Model:
         if read.start != "last":
             position = {"first": 0, "next": self.stable, "offset": read.at, "time": self.times.get(read.at)}[read.start]
             return [max(position, self.start)]
-        positions, removable = [], self.superseded() | self.tombstones()
+        positions = []
+        removable = self.superseded() | self.tombstones()
         for offset in reversed(self.records):
             if self.start <= offset < self.stable:
                 positions.extend(range(max(self.start, self.batches[offset]), offset + 1))

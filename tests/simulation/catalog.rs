@@ -151,9 +151,12 @@ impl Catalog {
 
     fn info(&self, state: &State, queue: QueueId) -> Option<QueueInfo> {
         let Queue { assignment, handover, witnesses, generation, .. } = state.queue(queue)?;
-        let (assignment, handover, witnesses) = (Arc::clone(assignment), *handover, witnesses.clone());
+        let assignment = Arc::clone(assignment);
+        let handover = *handover;
+        let witnesses = witnesses.clone();
         let mut rules = self.rules.get(&queue.base()).cloned().unwrap_or_default();
-        let (partitions, index) = (state.partitioning(queue), queue.partition());
+        let partitions = state.partitioning(queue);
+        let index = queue.partition();
         let wanted = state.requested_partitions(queue).ok().flatten().filter(|_| index == 0);
         let partition =
             Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) };

@@ -307,7 +307,8 @@ impl<C: Clients> Cluster<C> {
         }
         let registration = self.catalog.register(it.process, Vec::new()).unwrap();
         let inputs = startup::replay(&self.catalog, registration, shard.queues(), it.applied).unwrap();
-        (it.shard, it.applied) = (Some(shard), self.catalog.log.len());
+        it.shard = Some(shard);
+        it.applied = self.catalog.log.len();
         inputs.into_iter().for_each(|input| self.mail(node, input));
         self.mail(node, Input::Live(self.live()));
         self.catalog_changed();
@@ -355,7 +356,8 @@ impl<C: Clients> Cluster<C> {
     }
 
     fn tick(&mut self) {
-        let (live, is_idle) = (self.live(), self.now > self.active_at + 700 * MS);
+        let live = self.live();
+        let is_idle = self.now > self.active_at + 700 * MS;
         if !is_idle {
             self.catalog.decide(&live, &Default::default(), self.now).iter().for_each(|command| self.commit(command));
         }
@@ -372,7 +374,9 @@ impl<C: Clients> Cluster<C> {
     /// Runs one turn and carries out its effects. Returns the status, if the turn was asked for it.
     fn turn(&mut self, node: usize) -> Option<QueueStatus> {
         let Node { process, shard, mailbox, disk, loses_lease, .. } = &mut self.nodes[node];
-        let (process, shard, mut effects) = (*process, shard.as_mut()?, Effects::default());
+        let process = *process;
+        let shard = shard.as_mut()?;
+        let mut effects = Effects::default();
         let is_routine = |input: &&Input| matches!(input, Input::Live(_) | Input::Lease(_) | Input::Tick);
         for input in mailbox.iter().filter(|input| self.is_tracing && !is_routine(input)) {
             println!("{:>11} {} <- {:.400}", self.now, process.node, format!("{input:?}"));
@@ -427,7 +431,8 @@ impl<C: Clients> Cluster<C> {
         for (to, messages) in batches {
             let Some((session, last)) = &mut self.nodes[index(from.node)].links[to] else { continue };
             *last = (self.now + self.rng.between(50, MS)).max(*last);
-            let (delay, session) = (*last - self.now, *session);
+            let delay = *last - self.now;
+            let session = *session;
             self.after(delay, Event::Arrive { from, to, session, messages });
         }
     }
@@ -439,7 +444,8 @@ impl<C: Clients> Cluster<C> {
         // As the mover does, this drops dead letters if the queue no longer has a dead-letter exchange.
         let input = if self.catalog.rules[&QUEUE].dead_letter.is_none() {
             for run in transfers.chunk_by(|one, other| one.reason == other.reason) {
-                let (reason, offsets) = (run[0].reason, run.iter().map(|transfer| transfer.offset).collect());
+                let reason = run[0].reason;
+                let offsets = run.iter().map(|transfer| transfer.offset).collect();
                 let input = Input::Transferred(QUEUE, epoch, offsets, reason.is_death().then(|| exit_of(reason)));
                 self.after(delay, Event::Input(process, input));
             }

@@ -268,10 +268,12 @@ impl Oracle {
     /// A message is handed over to be moved on.
     pub(crate) fn moved(&mut self, queue: QueueId, transfer: &Transfer, wall: u64) {
         self.moves += 1;
-        let (offset, id) = (transfer.offset.0, id(&transfer.message));
+        let offset = transfer.offset.0;
+        let id = id(&transfer.message);
         let facts = self.queue(queue);
         facts.moved.insert(offset);
-        let (message, same) = (facts.known(offset).copied(), facts.is(offset, id));
+        let message = facts.known(offset).copied();
+        let same = facts.is(offset, id);
         let known = match transfer.reason {
             Reason::Due => facts.rules.kind == QueueKind::Delayed,
             _ => facts.rules.dead_letter.is_some(),
@@ -297,7 +299,9 @@ impl Oracle {
         self.confirms += 1;
         let Some(published) = published(&mut self.published, id) else { return };
         published.confirmed = true;
-        let (queue, session, sequence) = (published.queue, published.session, published.sequence);
+        let queue = published.queue;
+        let session = published.session;
+        let sequence = published.sequence;
         let facts = self.queue(queue);
         // A message that the queue recognised as a duplicate is not taken again.
         let committed = facts.was_committed(id);

@@ -16,7 +16,8 @@ const WINDOW: u64 = 3_000;
 
 /// Node 1 leads at first, and the clients are on node 3.
 fn history(jitter: u64, nodes: u64, fault: Fault) -> History {
-    let (queue, replicas) = (QueueId(1), Replicas::Nodes((1..=nodes).map(NodeId).map(name).collect()));
+    let queue = QueueId(1);
+    let replicas = Replicas::Nodes((1..=nodes).map(NodeId).map(name).collect());
     let mirror = Mirror { replicas, min_in_sync: MinInSync::Majority, leaders: Leaders::First, ..Mirror::default() };
     let consumer = Role::Consumer { prefetch: 20, no_ack: false, cancel_on_failover: false };
     History {
@@ -48,7 +49,8 @@ fn keeps_up(history: &History) -> bool {
         });
         (after.0 - before.0, after.1 - before.1)
     };
-    let ((healthy, _), (confirms, deliveries)) = (measure(BEGIN - WINDOW), measure(BEGIN + ADAPTATION));
+    let (healthy, _) = measure(BEGIN - WINDOW);
+    let (confirms, deliveries) = measure(BEGIN + ADAPTATION);
     world.run();
     assert!(healthy > 20 && world.oracle.violation.is_none(), "{healthy} confirms, {:?}", world.oracle.violation);
     confirms * 2 >= healthy && deliveries * 2 >= confirms

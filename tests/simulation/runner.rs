@@ -96,7 +96,8 @@ impl Seeds {
         let Range { start, end } = self.range;
         println!("seeds from {start}; replay one with WARREN_SEED=n");
         let next = AtomicU64::new(start);
-        let (began, told) = (Instant::now(), AtomicU64::new(0));
+        let began = Instant::now();
+        let told = AtomicU64::new(0);
         let work = || {
             let mut failures = Vec::new();
             loop {
@@ -129,7 +130,8 @@ impl Seeds {
 
 /// Runs the histories that the environment asks for, and returns the failures.
 pub(crate) fn run() -> Vec<String> {
-    let (ran, totals) = (AtomicU64::new(0), SEEN.map(|_| AtomicU64::new(0)));
+    let ran = AtomicU64::new(0);
+    let totals = SEEN.map(|_| AtomicU64::new(0));
     let failures = Seeds::from_environment(ENOUGH).run(|seed| {
         let world = play(&generate(seed, Family::of(seed))).map_err(|violation| format!("seed {seed}, {violation}"))?;
         ran.fetch_add(1, Ordering::Relaxed);
@@ -138,7 +140,8 @@ pub(crate) fn run() -> Vec<String> {
         }
         Ok(())
     });
-    let (ran, totals) = (ran.into_inner(), totals.map(AtomicU64::into_inner));
+    let ran = ran.into_inner();
+    let totals = totals.map(AtomicU64::into_inner);
     let seen: Vec<String> = SEEN.iter().zip(totals).map(|((what, _), total)| format!("{total} {what}")).collect();
     println!("{}", seen.join(", "));
     assert!(ran < ENOUGH || totals[0] < ran / 5, "{} of {ran} runs were cut short", totals[0]);

@@ -80,7 +80,8 @@ impl Link {
             for offset in self.got.drain(..).map(|(offset, _)| offset).chain(self.kept.drain(..)) {
                 oracle.returned(queue, offset, me);
             }
-            (self.number, self.unwritten) = (None, 0);
+            self.number = None;
+            self.unwritten = 0;
             wants.push((queue, Local::ChannelClosed { session }));
             return true;
         }

@@ -31,7 +31,8 @@ pub(crate) fn replay(
     stored: Vec<QueueId>,
     applied: usize,
 ) -> Result<Vec<Input>, Violation> {
-    let (known, state) = (stored.into_iter().collect(), State::default());
+    let known = stored.into_iter().collect();
+    let state = State::default();
     let mut replay = Replay { cluster, registration, known, state, position: 0, is_current: false, inputs: Vec::new() };
     let own = cluster.commands.partition_point(|(_, inputs)| *inputs <= applied);
     replay.restore(own)?;

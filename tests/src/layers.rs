@@ -121,7 +121,8 @@ impl Workspace {
 
     /// The dependencies of a crate, including those of the workspace crates that it uses.
     fn transitive<'a>(&'a self, directory: &'a str) -> BTreeSet<&'a str> {
-        let (mut found, mut pending) = (BTreeSet::new(), vec![directory]);
+        let mut found = BTreeSet::new();
+        let mut pending = vec![directory];
         while let Some(next) = pending.pop() {
             pending
                 .extend(self.0.get(next).into_iter().flatten().map(String::as_str).filter(|name| found.insert(*name)));

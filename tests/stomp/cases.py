@@ -103,7 +103,8 @@ def connect(broker):
 def deliveries(broker):
     for version in ("1.0", "1.1", "1.2"):
         for ack in ("auto", "client"):
-            client, name = broker.connect(accept_version=version), f"/queue/deliveries-{version}-{ack}"
+            client = broker.connect(accept_version=version)
+            name = f"/queue/deliveries-{version}-{ack}"
             client.subscribe(name, ack=ack)
             client.send(name, b"body")
             yield f"{version} {ack}", shown(client.next())
@@ -140,7 +141,8 @@ def framing(broker):
 
 @case
 def properties(broker):
-    channel, client = broker.channel(), broker.connect()
+    channel = broker.channel()
+    client = broker.connect()
     sent = {"content-type": "text/plain", "content-encoding": "identity", "persistent": "true", "priority": "3",
             "correlation-id": "c", "reply-to": "/queue/answers", "expiration": "600000", "amqp-message-id": "m",
             "timestamp": "1700000000", "type": "t", "user-id": "guest", "app-id": "a", "custom": "1", "x-custom": "2"}
@@ -220,7 +222,8 @@ def queue_headers(broker):
 def tolerance(broker):
     for number, headers in enumerate([{"auto-delete": "true"}, {"x-max-priority": 5}, {"x-queue-type": "quorum"}]):
         for first, second in (("SUBSCRIBE", "SEND"), ("SEND", "SUBSCRIBE")):
-            client, queue = broker.connect(), {"destination": f"/queue/once-{first}-{number}", "id": "s"}
+            client = broker.connect()
+            queue = {"destination": f"/queue/once-{first}-{number}", "id": "s"}
             client.stream.write(encode(first, queue | headers) + encode(second, queue))
             yield f"{first} with {described(headers)}, then {second}", client.next().command
     client = broker.connect(accept_version="1.0", login=" guest", passcode=" guest")
@@ -365,7 +368,9 @@ def transactions(broker):
 
 @case
 def replies(broker):
-    requester, responder, channel = broker.connect(), broker.connect(), broker.channel()
+    requester = broker.connect()
+    responder = broker.connect()
+    channel = broker.channel()
     responder.subscribe("/queue/requests")
     for name in ("a", "a", "b"):
         requester.send("/queue/requests", reply_to=f"/temp-queue/{name}")
@@ -443,7 +448,8 @@ def websocket(broker):
 @case
 def management(broker):
     for label, stream in (("TCP", broker.open().stream), ("WebSocket", broker.websocket())):
-        client, port = Client(stream), stream.socket.getsockname()[1]
+        client = Client(stream)
+        port = stream.socket.getsockname()[1]
         client.login(heart_beat="0,0")
         found = broker.eventually("listed", lambda port=port: next(
             (it for it in broker.http("GET", "/api/connections") if it.get("peer_port") == port), None))

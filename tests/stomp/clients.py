@@ -43,7 +43,8 @@ class Browser(unittest.TestCase):
         self.assertEqual([staying["connects"], staying["errors"], moving["errors"]], [1, [], []])
 
     def test_spring_relay(self):
-        jars, classes = download(HERE / "spring/pom.xml"), self.enterContext(tempfile.TemporaryDirectory())
+        jars = download(HERE / "spring/pom.xml")
+        classes = self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["javac", *(f"-J{flag}" for flag in JVM), "-proc:none", "-parameters", "-cp", jars, "-d", classes,
                         HERE / "spring/Relay.java"], check=True)
         ports = (str(node.listener("stomp")) for node in (self.leader, *self.survivors))

@@ -12,7 +12,8 @@ class Broker(BaseBroker):
 
     def __init__(self, stomp_ports, websocket_port, amqp_port, http_port):
         super().__init__([amqp_port], http_port)
-        self.stomp_ports, self.websocket_port = itertools.cycle(stomp_ports), websocket_port
+        self.stomp_ports = itertools.cycle(stomp_ports)
+        self.websocket_port = websocket_port
 
     def open(self):
         return self.keep(Client(Stream(next(self.stomp_ports))))

@@ -12,14 +12,16 @@ from tests.support.cluster import TIMEOUT, await_count, eventually, in_backgroun
 
 QUEUE = "/queue/orders"
 # The number of messages without a receipt, and the number of receipts before and after the kill.
-WINDOW, PHASE = 50, 300
+WINDOW = 50
+PHASE = 300
 # When a connection breaks, the receiver thread of stomp.py sets its socket to `None`, even while another thread is sending.
 DISCONNECTED = (OSError, stomp.exception.StompException, AttributeError)
 
 
 class Listener(stomp.ConnectionListener):
     def __init__(self, worker, connection):
-        self.worker, self.connection = worker, connection
+        self.worker = worker
+        self.connection = connection
 
     def on_receipt(self, frame):
         if (body := frame.headers["receipt-id"]) in self.worker.unconfirmed:
@@ -41,9 +43,18 @@ class Worker:
     messages that have no receipt."""
 
     def __init__(self, name, ports, protocol):
-        self.name, self.ports, self.protocol, self.connection = name, itertools.cycle(ports), protocol, None
-        self.numbers, self.unconfirmed, self.confirmed, self.received, self.errors = itertools.count(), set(), set(), set(), []
-        self.connects, self.is_publishing, self.is_running = 0, True, True
+        self.name = name
+        self.ports = itertools.cycle(ports)
+        self.protocol = protocol
+        self.connection = None
+        self.numbers = itertools.count()
+        self.unconfirmed = set()
+        self.confirmed = set()
+        self.received = set()
+        self.errors = []
+        self.connects = 0
+        self.is_publishing = True
+        self.is_running = True
         self.changed = threading.Event()
         self.task = in_background(self.run)
 

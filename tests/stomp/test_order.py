@@ -23,7 +23,8 @@ class Order(unittest.TestCase):
     def test_a_receipt_precedes_the_deliveries_that_its_frame_causes(self):
         # One round for each node, so that the queue's leader is both local and remote.
         for name in ("a", "b", "c"):
-            client, queue = self.broker.connect(), {"destination": f"/queue/caused-{name}"}
+            client = self.broker.connect()
+            queue = {"destination": f"/queue/caused-{name}"}
             # Each receipt must wait for the confirm of this message.
             other = encode("SEND", {"destination": "/queue/other"})
 
@@ -44,7 +45,8 @@ class Order(unittest.TestCase):
                      + encode("COMMIT", transaction | {"receipt": "commit"}), ["COMMIT", "4"])
 
     def test_a_client_receives_its_own_messages_in_order_before_it_unsubscribes(self):
-        client, count = self.broker.connect(), 300
+        client = self.broker.connect()
+        count = 300
         frames = [encode("SUBSCRIBE", {"destination": "/topic/own", "id": "s"})]
         for number in range(count):
             send = {"destination": "/topic/own", "receipt": f"r{number}"}
@@ -73,7 +75,8 @@ class Order(unittest.TestCase):
                 client.subscribe("/topic/busy", **headers)
                 client.ok("UNSUBSCRIBE", id="s")
 
-        sender, kinds = self.broker.connect(), [{}, {"x_queue_name": "shared"}, {"x_queue_name": "shared"}]
+        sender = self.broker.connect()
+        kinds = [{}, {"x_queue_name": "shared"}, {"x_queue_name": "shared"}]
         with concurrent.futures.ThreadPoolExecutor() as pool:
             visitors = [pool.submit(visit, self.broker.connect(), headers) for headers in kinds]
             while not all(visitor.done() for visitor in visitors):

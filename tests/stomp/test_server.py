@@ -31,7 +31,8 @@ class Server(unittest.TestCase):
             'amqp.publish-budget="64KiB"', 'amqp.transaction-budget="64KiB"', 'auth.backends=["internal", "http"]',
             f'control.socket="{cls.files / "control.sock"}"',
             *(f"auth-http.{name}-url='{cls.service.url}/{name}'" for name in ("user", "vhost", "resource", "topic")), nodes=1))
-        cls.node, cls.broker = cls.cluster.nodes[0], cls.cluster.broker()
+        cls.node = cls.cluster.nodes[0]
+        cls.broker = cls.cluster.broker()
 
     def tearDown(self):
         self.broker.close()
@@ -135,7 +136,8 @@ class Server(unittest.TestCase):
             self.assertEqual([drain(self.broker, "in"), drain(self.broker, "out")], [["input!"], []])
 
     def test_unsubscribe_requeues_and_an_id_of_another_connection_settles_nothing(self):
-        first, second = self.broker.connect(), self.broker.connect()
+        first = self.broker.connect()
+        second = self.broker.connect()
         first.send("/queue/held", b"held")
         first.subscribe("/queue/held", ack="client")
         stale = first.next().headers["ack"]
@@ -174,7 +176,8 @@ class Server(unittest.TestCase):
     def test_text_headers_control_delays_and_direct_replies(self):
         arguments = {"x-delayed-type": "fanout"}
         self.broker.channel().exchange_declare("later", "x-delayed-message", durable=True, arguments=arguments)
-        requester, responder = self.broker.connect(), self.broker.connect()
+        requester = self.broker.connect()
+        responder = self.broker.connect()
         requester.subscribe("/amq/queue/amq.rabbitmq.reply-to")
         responder.subscribe("/exchange/later")
         requester.send("/exchange/later", b"tomorrow", x_delay=86_400_000)
@@ -200,7 +203,8 @@ class Server(unittest.TestCase):
 
     def test_tls_with_a_certificate_login_and_a_separate_certificate_for_browsers(self):
         self.broker.add_user("device", ".*")
-        anonymous, identified = self.authority.client_context(), self.authority.client_context("device")
+        anonymous = self.authority.client_context()
+        identified = self.authority.client_context("device")
         secure = self.broker.keep(Client(Stream(self.node.listener("stomp/ssl"), identified)))
         web = self.broker.keep(Client(WebSocket(self.node.listener("https/web-stomp"), anonymous)))
         self.assertEqual(web.stream.socket.getpeercert()["subject"], ((("commonName", "public"),),))
@@ -235,7 +239,8 @@ class Server(unittest.TestCase):
 
         self.broker.add_user("few", ".*")
         self.broker.http("PUT", "/api/user-limits/few/max-connections", {"value": 1})
-        observer, before = self.broker.connect(), published()
+        observer = self.broker.connect()
+        before = published()
         observer.subscribe("/exchange/amq.rabbitmq.event/connection.created")
         client = self.broker.connect(login="few", passcode="few")
         while (event := observer.next().headers)["user"] != "few":
@@ -258,7 +263,8 @@ class Alarmed(unittest.TestCase):
             def states():
                 return sorted((row["peer_port"], row["state"]) for row in cluster.nodes[0].get("/api/connections"))
 
-            publisher, subscriber = broker.open(), broker.open()
+            publisher = broker.open()
+            subscriber = broker.open()
             for port, client in enumerate((publisher, subscriber), 1):
                 client.stream.write(b"PROXY TCP4 127.0.0.1 127.0.0.1 %d 61613\r\n" % port)
                 client.subscribe("/queue/alarm")

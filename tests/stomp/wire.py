@@ -8,7 +8,11 @@ import struct
 from typing import NamedTuple
 
 TIMEOUT = float(os.environ.get("SOCKET_TIMEOUT", "60"))
-TEXT, BINARY, CLOSE, PING, PONG = 1, 2, 8, 9, 10
+TEXT = 1
+BINARY = 2
+CLOSE = 8
+PING = 9
+PONG = 10
 
 
 class Closed(Exception):
@@ -54,7 +58,9 @@ class WebSocket(Stream):
                  "Sec-WebSocket-Key": "AAECAwQFBgcICQoLDA0ODw=="}
         lines = (f"{name.replace('_', '-')}: {value}\r\n" for name, value in (usual | headers).items())
         self.socket.sendall(f"GET {path} HTTP/1.1\r\n{''.join(lines)}\r\n".encode())
-        self.file, self.response, self.messages = self.socket.makefile("rb"), {}, []
+        self.file = self.socket.makefile("rb")
+        self.response = {}
+        self.messages = []
         self.status = int(self.file.readline().split()[1])
         while line := self.file.readline().decode().strip():
             name, value = line.split(":", 1)
@@ -94,8 +100,11 @@ class Client:
     """Keyword arguments are headers, with underscores for hyphens."""
 
     def __init__(self, stream):
-        self.stream, self.buffer, self.heartbeats = stream, b"", 0
-        self.receipts, self.inbox = itertools.count(), []
+        self.stream = stream
+        self.buffer = b""
+        self.heartbeats = 0
+        self.receipts = itertools.count()
+        self.inbox = []
 
     def write(self, command, body=b"", **headers):
         self.stream.write(encode(command, {name.replace("_", "-"): value for name, value in headers.items()}, body))
@@ -119,7 +128,8 @@ class Client:
         size = int(headers.get("content-length", 0))
         self.fill(lambda: self.buffer.find(b"\0", size) >= 0)
         end = self.buffer.find(b"\0", size)
-        body, self.buffer = self.buffer[:end], self.buffer[end + 1:]
+        body = self.buffer[:end]
+        self.buffer = self.buffer[end + 1:]
         return Frame(command, headers, body)
 
     def next(self):

@@ -233,7 +233,8 @@ def filters(broker):
 
 @case
 def deleted_stream(broker):
-    publisher, reader = with_publisher(broker, "deleted"), broker.connect()
+    publisher = with_publisher(broker, "deleted")
+    reader = broker.connect()
     reader.subscribe(0, "deleted", credit=0)
     broker.connect().code("delete", "deleted")
     for client in (publisher, reader):
@@ -265,7 +266,8 @@ def single_active_consumer(broker):
     client = with_publisher(broker, "single")
     for number in range(3):
         client.publish(0, numbered(number))
-    first, second = broker.connect(), broker.connect()
+    first = broker.connect()
+    second = broker.connect()
     yield "without a name", first.subscribe(0, "single", single_active_consumer="true")
     yield "first", [first.subscribe(1, "single", single_active_consumer="true", name="g"), first.consumer_update(offset(1))]
     yield "starts where it answers", bodies(first.read_until(2))
@@ -277,7 +279,8 @@ def single_active_consumer(broker):
 
 @case
 def spread_partitions(broker):
-    first, second = broker.connect(), broker.connect()
+    first = broker.connect()
+    second = broker.connect()
     first.code("create_super_stream", "spread", ["spread-0", "spread-1"], ["0", "1"], {})
     group = {"single_active_consumer": "true", "name": "g", "super_stream": "spread"}
     for number in (0, 1):
@@ -312,7 +315,8 @@ def permissions(broker):
 
 @case
 def from_amqp_091(broker):
-    client, channel = with_publisher(broker, "from-091"), broker.channel()
+    client = with_publisher(broker, "from-091")
+    channel = broker.channel()
     headers = {"text": "é", "long": "l" * 300, "bytes": b"\xff", "number": 5, "flag": True, "table": {"a": 1}, "none": None,
                "time": datetime.datetime(2024, 1, 1), "x-list": [1, "a"], "x-table": {"a": 1}, "BCC": ["hidden"]}
     full = pika.BasicProperties("text/plain", "gzip", headers, 2, 3, "c", "a queue", "60000",
@@ -336,7 +340,8 @@ def text(value, constructor=0xA1):
 
 @case
 def to_amqp_091(broker):
-    client, null = with_publisher(broker, "to-091"), b"\x40"
+    client = with_publisher(broker, "to-091")
+    null = b"\x40"
     header = section(0x70, 0xD0, b"\x42", b"\x50\x03", b"\x70" + u32(60000))
     annotations = section(0x72, 0xD1, text(b"x-a", 0xA3), b"\xc0\x04\x02\x54\x01\x41",
                           text(b"x-routing-key", 0xA3), text(b"key"), text(b"x-exchange", 0xA3), text(b"exchange"))

@@ -27,7 +27,8 @@ class Broker(BaseBroker):
 
     def consume(self, stream, is_last):
         """Reads a stream over AMQP 0-9-1, with a prefetch of 2."""
-        channel, received = self.channel(), []
+        channel = self.channel()
+        received = []
         channel.basic_qos(prefetch_count=2)
         for delivery in channel.consume(stream, arguments={"x-stream-offset": "first"}, inactivity_timeout=60):
             received.append(delivery)

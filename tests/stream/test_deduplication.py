@@ -21,10 +21,12 @@ class Deduplication(unittest.TestCase):
         publishers = [connect(node) for node in survivors]
         for publisher in publishers:
             self.assertEqual(publisher.code("declare_publisher", u8(0), "p", "s"), OK)
-        choices, stored = random.Random(1), [0]
+        choices = random.Random(1)
+        stored = [0]
         publishers[0].publish(0, [(0, entry(data(b"0")))])
         for turn in range(40):
-            publisher, sent = publishers[turn % 2], []
+            publisher = publishers[turn % 2]
+            sent = []
             for _ in range(choices.randint(1, 8)):
                 # A frame begins before, at or after the highest ID, and has gaps, repeats and steps back.
                 numbers = [max(stored[-1] + choices.randint(-12, 2), 0)]

@@ -9,7 +9,8 @@ from tests.stream.harness import StreamCluster
 from tests.stream.wire import OK, Client, data, entry, offset, u8, u64
 
 LOGIN = {"username": "guest", "password": "guest"}
-BATCHES, BATCH = 40, 25
+BATCHES = 40
+BATCH = 25
 TIMEOUT = 120
 
 
@@ -39,7 +40,8 @@ async def until(condition):
 
 async def with_rstream(port, kill):
     """Returns the offsets and bodies that one consumer has received."""
-    received, confirmed = [], []
+    received = []
+    confirmed = []
     consumer = rstream.Consumer("127.0.0.1", port, **LOGIN)
     await consumer.start()
     await consumer.subscribe("rstream", lambda message, context: received.append((context.offset, int(message.body))),

@@ -19,17 +19,27 @@ from tests.support.certificates import Authority
 from tests.support.cluster import WARREN, eventually
 from tests.support.tokens import token, trust_tokens
 
-UNKNOWN_FRAME, FRAME_TOO_LARGE, ACCESS_REFUSED, PRECONDITION_FAILED = 13, 14, 16, 17
-MECHANISM_NOT_SUPPORTED, AUTHENTICATION_FAILURE, CANNOT_CHANGE_MECHANISM, CANNOT_CHANGE_USERNAME = 7, 8, 20, 21
-NO_SUBSCRIPTION, VHOST_REFUSED, NO_PUBLISHER = 4, 12, 18
-READ_ONLY, READ_WRITE = "rabbitmq.read:*/*", "rabbitmq.read:*/* rabbitmq.write:*/*"
+UNKNOWN_FRAME = 13
+FRAME_TOO_LARGE = 14
+ACCESS_REFUSED = 16
+PRECONDITION_FAILED = 17
+MECHANISM_NOT_SUPPORTED = 7
+AUTHENTICATION_FAILURE = 8
+CANNOT_CHANGE_MECHANISM = 20
+CANNOT_CHANGE_USERNAME = 21
+NO_SUBSCRIPTION = 4
+VHOST_REFUSED = 12
+NO_PUBLISHER = 18
+READ_ONLY = "rabbitmq.read:*/*"
+READ_WRITE = "rabbitmq.read:*/* rabbitmq.write:*/*"
 
 
 class Server(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.files = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.certificate, key = cls.files / "certificate.pem", cls.files / "key.pem"
+        cls.certificate = cls.files / "certificate.pem"
+        key = cls.files / "key.pem"
         subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                         "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout", key,
                         "-out", cls.certificate], check=True, capture_output=True)
@@ -92,7 +102,8 @@ class Server(unittest.TestCase):
         self.assertEqual(client.receive("confirm").unpack("BIQQ"), (0, 2, 0, 2))
 
     def test_a_publisher_continues_after_its_budget_was_exhausted(self):
-        client, confirmed = self.publisher("budget"), 0
+        client = self.publisher("budget")
+        confirmed = 0
         for _ in range(10):
             client.send("publish", u8(0), [u64(0) + entry(bytes(1000))] * 100)
         while confirmed < 1000:
@@ -102,7 +113,8 @@ class Server(unittest.TestCase):
 
     def test_an_unreadable_sub_batch_is_refused_and_the_rest_of_its_frame_is_stored(self):
         # The second message expands so much that it is checked on another thread.
-        client, (small, large) = self.publisher("compressed"), (data(b"small"), data(bytes(300_000)))
+        client = self.publisher("compressed")
+        (small, large) = (data(b"small"), data(bytes(300_000)))
         unreadable = [bytes, lambda plain: gzip.compress(plain)[:-12], lambda plain: gzip.compress(plain[:-1]), lambda plain: gzip.compress(plain * 2)]
         entries = [entry(small), *(sub_batch([message], 1, compress) for message in (small, large) for compress in (gzip.compress, *unreadable)), entry(small)]
         client.send("publish", u8(0), [u64(number) + item for number, item in enumerate(entries)])
@@ -284,7 +296,8 @@ class Backlog(unittest.TestCase):
         with StreamCluster(nodes=1) as cluster:
             client = Client(cluster.listeners("stream")[0])
             self.assertEqual([client.code("create", "s", {}), client.code("declare_publisher", u8(0), "", "s")], [OK, OK])
-            count, size = 64, 500_000
+            count = 64
+            size = 500_000
             for number in range(count):
                 client.send("publish", u8(0), [u64(number) + entry(data(bytes(size)))])
                 client.receive("confirm")
@@ -328,7 +341,8 @@ class Logins(unittest.TestCase):
 class Alarm(unittest.TestCase):
     def test_an_alarm_blocks_publishers_but_not_consumers(self):
         with StreamCluster('alarms.disk-free-limit="1000000GiB"', nodes=1) as cluster:
-            node, (publisher, reader) = cluster.nodes[0], (Client(cluster.listeners("stream")[0]) for _ in range(2))
+            node = cluster.nodes[0]
+            (publisher, reader) = (Client(cluster.listeners("stream")[0]) for _ in range(2))
 
             def states():
                 return sorted(row["state"] for row in node.get("/api/stream/connections"))

@@ -14,7 +14,9 @@ from tests.stream.harness import StreamCluster
 from tests.stream.wire import FIRST, OK, Client, data, entry, u8, u16, u32, u64
 
 # The defaults of RabbitMQ's Java client.
-FRAME, WINDOW, CREDIT = 100, 10_000, 10
+FRAME = 100
+WINDOW = 10_000
+CREDIT = 10
 # The disk space of one load on each node.
 MAX_BYTES = 512 << 20
 # RabbitMQ's chunks exceed the negotiated frame size.
@@ -28,7 +30,9 @@ def publish(client, size, seconds):
     """Returns the number of messages, and their rate."""
     message = entry(data(bytes(size)))
     frame = bytearray(entry(u16(2) + u16(1) + u8(0) + u32(FRAME) + b"".join(u64(n) + message for n in range(FRAME))))
-    sent, confirmed, start = 0, 0, time.monotonic()
+    sent = 0
+    confirmed = 0
+    start = time.monotonic()
     while True:
         while sent - confirmed < WINDOW and time.monotonic() < start + seconds and sent * size < MAX_BYTES:
             # The frame's number becomes bytes 3 to 6 of each publishing ID.
@@ -42,7 +46,9 @@ def publish(client, size, seconds):
 
 
 def consume(client, stream, count):
-    received, frame, start = 0, memoryview(bytearray(MAX_FRAME)), time.monotonic()
+    received = 0
+    frame = memoryview(bytearray(MAX_FRAME))
+    start = time.monotonic()
     client.send("subscribe", u32(0), u8(0), stream, FIRST, u16(CREDIT))
     while received < count:
         size = int.from_bytes(client.file.read(4))
@@ -56,7 +62,8 @@ def consume(client, stream, count):
 
 def measure(host, port, size, reference, seconds):
     """The rates of publishing and of consuming."""
-    client, reader = Client(port, host=host), Client(port, host=host)
+    client = Client(port, host=host)
+    reader = Client(port, host=host)
     assert client.code("create", "load", {"queue-leader-locator": "client-local", "initial-cluster-size": "3"}) == OK
     assert client.code("declare_publisher", u8(0), reference, "load") == OK
     count, published = publish(client, size, seconds)
@@ -68,7 +75,9 @@ def measure(host, port, size, reference, seconds):
 
 
 def main():
-    host, port, seconds = sys.argv[1], int(sys.argv[2]), float(sys.argv[3])
+    host = sys.argv[1]
+    port = int(sys.argv[2])
+    seconds = float(sys.argv[3])
     print("| Messages per second | Warren | RabbitMQ 4.2 | Ratio |\n| --- | ---: | ---: | ---: |")
     with StreamCluster() as cluster:
         for name, size, reference in LOADS:

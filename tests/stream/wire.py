@@ -73,7 +73,8 @@ class Reader:
         self.rest = payload
 
     def take(self, size):
-        taken, self.rest = self.rest[:size], self.rest[size:]
+        taken = self.rest[:size]
+        self.rest = self.rest[size:]
         assert len(taken) == size, "truncated"
         return taken
 
@@ -189,7 +190,8 @@ class Client:
         ports = {reference: port for reference, _, port in brokers}
 
         def stream():
-            name, (code, leader) = reader.string(), reader.unpack("HH")
+            name = reader.string()
+            (code, leader) = reader.unpack("HH")
             return name, [code, ports.get(leader), reader.array(lambda: ports[reader.unpack("H")])]
 
         return dict(reader.array(stream))
@@ -217,7 +219,8 @@ class Client:
         self.committed = reader.unpack("Q") if reader.version == 2 else None
         magic, kind, entries, messages, self.time, _, first, crc, size, _, _ = reader.unpack("BBHIqQQIIII")
         assert (magic, kind, crc) == (0x50, 0, zlib.crc32(reader.rest[:size]))
-        found, position = [], first
+        found = []
+        position = first
         for _ in range(entries):
             header = list(reader.unpack("BHI")) if reader.rest[0] & 0x80 else None
             found.append((position, header, reader.take(reader.unpack("I"))))
@@ -271,9 +274,11 @@ def amqp10_value(reader):
 
 def amqp10_sections(message):
     """The non-empty sections by their descriptor."""
-    reader, sections = Reader(message), {}
+    reader = Reader(message)
+    sections = {}
     while reader.rest:
-        descriptor, value = reader.take(3)[2], amqp10_value(reader)
+        descriptor = reader.take(3)[2]
+        value = amqp10_value(reader)
         while isinstance(value, list) and value and value[-1] is None:
             value.pop()
         if value:

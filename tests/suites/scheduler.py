@@ -85,7 +85,8 @@ def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[
     # Integration tests take longest, so they start first.
     for binary in sorted(binaries, key=lambda binary: binary["target"]["kind"] != ["test"]):
         directory = pathlib.Path(binary["manifest_path"]).parent
-        crate, [kind, *_] = os.path.relpath(directory, ROOT), binary["target"]["kind"]
+        crate = os.path.relpath(directory, ROOT)
+        [kind, *_] = binary["target"]["kind"]
         name = f"{crate} --lib" if kind == "lib" else f"{crate} --{kind} {binary['target']['name']}"
         lane, after = ("compute", ()) if crate in COMPUTE_CRATES else ("timed", ("build",))
         lane = "last" if name == LAST_BINARY else lane
@@ -116,7 +117,8 @@ def run(jobs: list[Job], timed_slots: int) -> None:
     """Runs every job whose prerequisites pass. Derived jobs are appended to `jobs`."""
     slots = {"first": 1, "release": 1, "timed": timed_slots, "cargo": 1, "compute": 2, "last": 1}
     free = {lane: list(range(count)) for lane, count in slots.items()}
-    running, origin = {}, time.monotonic()
+    running = {}
+    origin = time.monotonic()
     next_progress = origin + PROGRESS_SECONDS
     while True:
         passed = {job.name for job in jobs if job.result == "passed"}
@@ -124,7 +126,8 @@ def run(jobs: list[Job], timed_slots: int) -> None:
             has_room = not running if job.lane == "last" else free[job.lane]
             if job.result == "not run" and has_room and passed.issuperset(job.after):
                 slot, log = free[job.lane].pop(), tempfile.TemporaryFile("a+", errors="replace")  # noqa: SIM115
-                job.result, job.began = "running", time.monotonic() - origin
+                job.result = "running"
+                job.began = time.monotonic() - origin
                 process = start(job, slot, slots[job.lane], log)
                 running[process.pid] = (job, process, slot, log)
         if not running:
@@ -144,12 +147,14 @@ def run(jobs: list[Job], timed_slots: int) -> None:
         with log:
             log.seek(0)
             job.output = log.read()
-        job.seconds, job.cpu_seconds = time.monotonic() - origin - job.began, usage.ru_utime + usage.ru_stime
+        job.seconds = time.monotonic() - origin - job.began
+        job.cpu_seconds = usage.ru_utime + usage.ru_stime
         job.result = "FAILED" if process.returncode else "passed"
         if job.expand:
             derived, job.output = job.expand(job.output)
             if not derived:
-                job.result, job.output = "FAILED", job.output + "no jobs were derived from the output\n"
+                job.result = "FAILED"
+                job.output = job.output + "no jobs were derived from the output\n"
             elif job.result == "passed":
                 jobs += [dataclasses.replace(binary, deadline=job.deadline) for binary in derived]
         print(f"== {job.name} {job.result} after {job.seconds:.0f} s, with {job.cpu_seconds:.0f} s of CPU time\n{job.output}", flush=True)

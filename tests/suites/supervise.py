@@ -74,7 +74,9 @@ def supervise(seconds: float, command: list[str]) -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     # The terminal sends Ctrl-C to the job too, which needs time to stop its nodes.
     signal.signal(signal.SIGINT, lambda *_: None)
-    job, is_late, early_signals = None, False, []
+    job = None
+    is_late = False
+    early_signals = []
     # This process must outlive the job, to kill its detached nodes.
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, lambda number, _: send(job.pid, number) if job else early_signals.append(number))

@@ -49,7 +49,8 @@ class Scheduler(unittest.TestCase):
         job = shell("late", f"trap 'exit 0' INT; touch {flag}; sleep 600")
         # On a busy machine, the deadline may come before the trap.
         while not flag.exists():
-            job.result, job.deadline = "not run", 1
+            job.result = "not run"
+            job.deadline = 1
             passed, output = outcome([job])
         self.assertFalse(passed)
         self.assertIn("missed its deadline of 1 s", output)

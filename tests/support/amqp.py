@@ -46,9 +46,13 @@ class Consumer(threading.Thread):
 
     def __init__(self, node: Node, queue: str, prefetch: int, reconnects: bool = False, **parameters):
         super().__init__(daemon=True)
-        self.node, self.queue, self.prefetch = node, queue, prefetch
-        self.reconnects, self.parameters = reconnects, parameters
-        self.over, self.failure = threading.Event(), None
+        self.node = node
+        self.queue = queue
+        self.prefetch = prefetch
+        self.reconnects = reconnects
+        self.parameters = parameters
+        self.over = threading.Event()
+        self.failure = None
 
     def run(self) -> None:
         while not self.over.is_set():
@@ -84,7 +88,9 @@ class PipelinedPublisher(threading.Thread):
 
     def __init__(self, node: Node, queue: str):
         super().__init__(daemon=True)
-        self.queue, self.sent, self.is_ready = queue, 0, threading.Event()
+        self.queue = queue
+        self.sent = 0
+        self.is_ready = threading.Event()
         self.confirmed: dict[int, float] = {}
         # All numbers up to this one are confirmed.
         self.floor = 0
@@ -101,7 +107,8 @@ class PipelinedPublisher(threading.Thread):
 
     def answered(self, frame) -> None:
         assert isinstance(frame.method, pika.spec.Basic.Ack), frame
-        last, now = frame.method.delivery_tag, time.monotonic()
+        last = frame.method.delivery_tag
+        now = time.monotonic()
         for number in range(self.floor + 1 if frame.method.multiple else last, last + 1):
             self.confirmed.setdefault(number, now)
         while self.floor + 1 in self.confirmed:

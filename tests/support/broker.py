@@ -14,7 +14,9 @@ class BaseBroker:
     eventually = staticmethod(eventually)
 
     def __init__(self, amqp_ports: list[int], http_port: int):
-        self.amqp_ports, self.http_port, self.connections = itertools.cycle(amqp_ports), http_port, []
+        self.amqp_ports = itertools.cycle(amqp_ports)
+        self.http_port = http_port
+        self.connections = []
 
     def keep(self, connection):
         """Registers a connection for `close`."""

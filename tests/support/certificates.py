@@ -24,7 +24,8 @@ class Authority:
                      "-keyout", f"{name}-key.new", "-out", f"{name}.csr")
         self.openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "authority.pem", "-CAkey", "authority-key.pem",
                      "-CAcreateserial", "-days", "2", "-extfile", f"{name}.ext", "-out", f"{name}.new")
-        certificate, key = self.directory / f"{name}.pem", self.directory / f"{name}-key.pem"
+        certificate = self.directory / f"{name}.pem"
+        key = self.directory / f"{name}-key.pem"
         (self.directory / f"{name}-key.new").rename(key)
         (self.directory / f"{name}.new").rename(certificate)
         return str(certificate), str(key)

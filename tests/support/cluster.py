@@ -63,7 +63,8 @@ class Node:
         config = tomllib.loads((directory / "config.toml").read_text())
         self.name = config["node"]["name"]
         host, port = config["amqp"]["listen"].rsplit(":", 1)
-        self.host, self.port = host, int(port)
+        self.host = host
+        self.port = int(port)
         self.uri = f"amqp://guest:guest@{host}:{port}"
         self.http = "http://" + config["http"]["listen"]
         self.http_port = int(self.http.rsplit(":", 1)[1])
@@ -205,7 +206,8 @@ class Cluster:
     expects_panic = False
 
     def __init__(self, *settings: str, nodes: int = 3, name: str | None = None, data: str | None = None, program: str | None = None):
-        self.own, self.program = data is None, program or WARREN
+        self.own = data is None
+        self.program = program or WARREN
         self.processes: list[subprocess.Popen] = []
         self.data = pathlib.Path(data or tempfile.mkdtemp(prefix="warren-test-"))
         if self.own and nodes:
@@ -321,9 +323,11 @@ def eventually(what: str, look, timeout: float = TIMEOUT, interval: float = 0.05
     deadline = time.monotonic() + timeout
     while True:
         try:
-            found, instead = look(), None
+            found = look()
+            instead = None
         except (OSError, NotYet) as error:
-            found, instead = None, error
+            found = None
+            instead = error
         if found:
             return found
         if time.monotonic() > deadline:

@@ -44,7 +44,8 @@ def main(script, cases, start_cluster, broker_of, broker_at):
     parser = argparse.ArgumentParser()
     parser.add_argument("--record", nargs="+", type=int, metavar="PORT")
     parser.add_argument("cases", nargs="*")
-    arguments, directory = parser.parse_args(), pathlib.Path(script).parent
+    arguments = parser.parse_args()
+    directory = pathlib.Path(script).parent
     if unknown := set(arguments.cases) - set(cases):
         parser.error(f"unknown cases: {', '.join(sorted(unknown))}")
     if arguments.record:

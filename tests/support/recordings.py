@@ -31,7 +31,8 @@ def compare(recorded: Mapping[str, object], observed: Mapping[str, object], inte
 
     `intended` pairs a label with Warren's result. `is_selected` excludes the labels of cases that did not run.
     """
-    problems, listed = [], {}
+    problems = []
+    listed = {}
     for label, result in intended:
         if result == recorded.get(label, MISSING):
             problems.append(f"{label}\n  is listed as a difference, but equals the recording")

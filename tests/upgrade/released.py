@@ -169,7 +169,8 @@ def waits_for_a_stopped_node(archive: pathlib.Path) -> None:
 def answers_as_before(cluster: Cluster, recording: pathlib.Path) -> None:
     """A node keeps the old dialect, unless its configuration or the request selects RabbitMQ's."""
     node = cluster.nodes[0]
-    before, now = json.loads(recording.read_text()), dialect.answers(node)
+    before = json.loads(recording.read_text())
+    now = dialect.answers(node)
     lacks = {asked: (said, now[asked]) for asked, said in before.items() if set(said.split()) - set(now[asked].split())}
     assert not lacks and before.keys() == now.keys(), lacks
     assert dialect.ask(node, "GET", "nodes?columns=name") == ["200", "[]", "[].name"]
@@ -220,8 +221,12 @@ class Client(threading.Thread):
 
     def __init__(self, node: Node):
         super().__init__(daemon=True)
-        self.node, self.confirmed, self.got, self.done = node, [], [], False
-        self.connections, self.gap = 0, 0.0
+        self.node = node
+        self.confirmed = []
+        self.got = []
+        self.done = False
+        self.connections = 0
+        self.gap = 0.0
         self.start()
 
     def run(self):
@@ -234,7 +239,8 @@ class Client(threading.Thread):
                     channel.basic_consume("upgraded", self.take)
                     self.connections += 1
                     while not self.done:
-                        body, begun = next(bodies), time.monotonic()
+                        body = next(bodies)
+                        begun = time.monotonic()
                         channel.basic_publish("", "upgraded", body, PERSISTENT, True)
                         self.confirmed.append(body)
                         self.gap = max(self.gap, time.monotonic() - begun)

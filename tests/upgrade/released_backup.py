@@ -159,7 +159,8 @@ def restore(cluster: Cluster, backup: pathlib.Path) -> None:
             got = read_stream(channel, name, len(expected)) if name == "events" else read_queue(channel, name)
         assert got == expected, f"{name}: {got} instead of {expected}"
     with connect(one, "/") as connection:
-        channel, delivered = connection.channel(), []
+        channel = connection.channel()
+        delivered = []
         due = json.loads(backup.with_suffix(".json").read_text())
 
         def is_on_schedule() -> bool:

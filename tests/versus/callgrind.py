@@ -7,7 +7,8 @@ import subprocess
 import sys
 from typing import NamedTuple
 
-INSTRUCTIONS, ALLOCATIONS = "Instructions", "Allocations"
+INSTRUCTIONS = "Instructions"
+ALLOCATIONS = "Allocations"
 # The events that each figure sums.
 EVENTS = {INSTRUCTIONS: ("Ir",), "System calls": ("sysCount",),
           "L1 misses": ("I1mr", "D1mr", "D1mw"), "Last-level misses": ("ILmr", "DLmr", "DLmw")}
@@ -68,7 +69,9 @@ def take(file: pathlib.Path) -> Profile:
     file.unlink()
     functions: dict[str, float] = collections.defaultdict(float)
     header: dict[str, list[str]] = {}
-    caller, callee, allocations = "", "", 0
+    caller = ""
+    callee = ""
+    allocations = 0
     for line in lines:
         key, _, value = line.partition("=")
         if key == "fn":

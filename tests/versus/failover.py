@@ -30,15 +30,19 @@ class Gap:
     """The longest time without an event, from `start` on."""
 
     def __init__(self):
-        self.since, self.longest, self.on = 0.0, 0.0, False
+        self.since = 0.0
+        self.longest = 0.0
+        self.on = False
 
     def start(self):
-        self.since, self.on = time.monotonic(), True
+        self.since = time.monotonic()
+        self.on = True
 
     def event(self):
         if self.on:
             now = time.monotonic()
-            self.longest, self.since = max(self.longest, now - self.since), now
+            self.longest = max(self.longest, now - self.since)
+            self.since = now
 
     def end(self) -> str:
         """As seconds; with `>` if it had not ended."""
@@ -53,7 +57,9 @@ class Client(threading.Thread):
         super().__init__(daemon=True)
         self.parameters = pika.URLParameters(uri + "?heartbeat=0&socket_timeout=5")
         self.queue = queue
-        self.gap, self.lost, self.ended = Gap(), -1, False
+        self.gap = Gap()
+        self.lost = -1
+        self.ended = False
         self.connection = self.channel = None
 
     def run(self):
@@ -84,15 +90,19 @@ class Publisher(Client):
 
     def __init__(self, uri: str, queue: str):
         super().__init__(uri, queue)
-        self.next, self.again = 0, collections.deque()
+        self.next = 0
+        self.again = collections.deque()
         self.pending: dict[int, int] = {}
         self.confirmed: set[int] = set()
-        self.paused, self.due = False, 0.0
+        self.paused = False
+        self.due = 0.0
 
     def begin(self, channel):
         self.again.extend(self.pending.values())
         self.pending.clear()
-        self.channel, self.tag, self.due = channel, 0, time.monotonic()
+        self.channel = channel
+        self.tag = 0
+        self.due = time.monotonic()
         channel.confirm_delivery(self.answered, callback=lambda _: self.tick(channel))
 
     def tick(self, channel):
@@ -108,7 +118,8 @@ class Publisher(Client):
         self.connection.ioloop.call_later(TICK, lambda: self.tick(channel))
 
     def answered(self, frame):
-        tag, multiple = frame.method.delivery_tag, frame.method.multiple
+        tag = frame.method.delivery_tag
+        multiple = frame.method.multiple
         for done in [open_tag for open_tag in self.pending if open_tag <= tag] if multiple else [tag]:
             number = self.pending.pop(done, None)
             if number is not None and isinstance(frame.method, pika.spec.Basic.Ack):
@@ -159,7 +170,8 @@ def measure(options: argparse.Namespace, uris: list[str], victim: int) -> int:
     arguments = {"x-queue-type": options.type, locator: "client-local"}
     with pika.BlockingConnection(pika.URLParameters(uris[0])) as connection:
         connection.channel().queue_declare(options.queue, durable=True, arguments=arguments)
-    publisher, consumer = Publisher(uris[1], options.queue), Consumer(uris[1], options.queue)
+    publisher = Publisher(uris[1], options.queue)
+    consumer = Consumer(uris[1], options.queue)
     consumer.start()
     second = Consumer(uris[0], options.queue)
     if options.second_consumer:
@@ -176,7 +188,8 @@ def measure(options: argparse.Namespace, uris: list[str], victim: int) -> int:
     os.kill(victim, signal.SIGKILL if options.fault == "kill" else signal.SIGSTOP)
     try:
         time.sleep(options.observe)
-        confirms, deliveries = publisher.gap.end(), consumer.gap.end()
+        confirms = publisher.gap.end()
+        deliveries = consumer.gap.end()
     finally:
         if options.fault == "freeze":
             os.kill(victim, signal.SIGCONT)
@@ -186,7 +199,8 @@ def measure(options: argparse.Namespace, uris: list[str], victim: int) -> int:
         time.sleep(0.2)
     second.ended = True
     seen = consumer.seen + second.seen
-    lost, doubled = len(publisher.confirmed - seen.keys()), sum(count - 1 for count in seen.values())
+    lost = len(publisher.confirmed - seen.keys())
+    doubled = sum(count - 1 for count in seen.values())
     publisher.end()
     consumer.end()
     cells = [options.name, options.fault, confirms, deliveries, lost, doubled, publisher.lost + consumer.lost]

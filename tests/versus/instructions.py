@@ -41,7 +41,8 @@ class Clients:
 
     def __init__(self, node: Node, queues: list[str], options: list[str]):
         self.loop = IOLoop()
-        self.window, self.prefetch = option(options, "--window", 1), option(options, "--prefetch", 1)
+        self.window = option(options, "--window", 1)
+        self.prefetch = option(options, "--prefetch", 1)
         self.publishers: list[Callable[[], None]] = []
         self.connections: list[pika.SelectConnection] = []
         self.unsent = self.outstanding = 0
@@ -108,7 +109,8 @@ class Clients:
 
     def wait(self, events: int) -> None:
         """Runs the clients until this many events are complete. Fails if they make no progress."""
-        self.outstanding, self.failure = events, None
+        self.outstanding = events
+        self.failure = None
         while (before := self.outstanding) > 0:
             timer = self.loop.call_later(TIMEOUT, self.loop.stop)
             self.loop.start()

@@ -43,7 +43,8 @@ def syncs_per_second(size: int) -> float:
         descriptor = os.dup(file.fileno())
         with contextlib.suppress(OSError):
             os.dup2(os.open(file.name, os.O_WRONLY | os.O_DIRECT), descriptor)
-        count, begun = 0, time.monotonic()
+        count = 0
+        begun = time.monotonic()
         while time.monotonic() < begun + SECONDS:
             os.pwrite(descriptor, piece, count * size % FILE_BYTES)
             os.fdatasync(descriptor)
@@ -53,7 +54,8 @@ def syncs_per_second(size: int) -> float:
 
 def answer(listener: socket.socket, size: int) -> None:
     """Replies with one byte to every `size` bytes."""
-    peer, buffer = listener.accept()[0], bytearray(size)
+    peer = listener.accept()[0]
+    buffer = bytearray(size)
     while peer.recv_into(buffer, size, socket.MSG_WAITALL):
         peer.sendall(b"x")
 
@@ -65,7 +67,9 @@ def exchanges_per_second(size: int) -> float:
         server.start()
         with socket.create_connection(listener.getsockname()) as peer:
             peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            count, begun, payload = 0, time.monotonic(), bytes(size)
+            count = 0
+            begun = time.monotonic()
+            payload = bytes(size)
             while time.monotonic() < begun + SECONDS:
                 peer.sendall(payload)
                 peer.recv(1)

@@ -72,7 +72,8 @@ def warren(_is_idle: bool) -> Iterator[Broker]:
 @contextlib.contextmanager
 def rabbitmq(is_idle: bool) -> Iterator[Broker]:
     with tempfile.TemporaryDirectory(prefix="versus.") as name:
-        command, directory = [HERE / "mqtt-rabbitmq.sh", name, SMALL_BUFFERS if is_idle else ""], pathlib.Path(name)
+        command = [HERE / "mqtt-rabbitmq.sh", name, SMALL_BUFFERS if is_idle else ""]
+        directory = pathlib.Path(name)
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as script:
             ports = script.stdout.readline().split() or sys.exit("RabbitMQ did not start")
             queues = lambda: json.loads(subprocess.check_output([directory / "rabbitmqctl", "list_queues", "--formatter", "json", "type", "online"]))
@@ -127,7 +128,8 @@ def check_replication(broker: Broker) -> None:
 def throughput(broker: Broker, scenario: str, given: argparse.Namespace) -> tuple[float, float]:
     """The deliveries per second, and the cores that the load generator has used."""
     options = ["--fan-out", given.subscribers, "--window=100"] if scenario == "fan-out" else ["--queue-prefix", f"qos1-{time.time_ns()}"]
-    before, begin = os.times(), time.monotonic()
+    before = os.times()
+    begin = time.monotonic()
     with running(command(broker.uris[:1], "--size=100", "--duration", given.duration, "--warm-up", given.warm_up, *options)) as load:
         report = next_report(load)
         is_correct = load.wait() == 0
@@ -142,7 +144,8 @@ def throughput(broker: Broker, scenario: str, given: argparse.Namespace) -> tupl
 
 def idle(broker: Broker, given: argparse.Namespace) -> Iterator[tuple[str, float | str]]:
     """Yields rows. The time of a fleet that has timed out is a text."""
-    count, timeout = given.connections, given.timeout
+    count = given.connections
+    timeout = given.timeout
 
     def late(report: dict) -> str:
         log(f"  {report['failed']:,} attempts failed; the last error: {report['last_error']}")
@@ -166,7 +169,8 @@ def idle(broker: Broker, given: argparse.Namespace) -> Iterator[tuple[str, float
         if len(broker.pids) > 1:
             killed = time.monotonic()
             os.kill(broker.pids[0], signal.SIGKILL)
-            report, seconds = next_report(fleet), time.monotonic() - killed
+            report = next_report(fleet)
+            seconds = time.monotonic() - killed
             # The report's time begins with the first lost connection.
             if report["seconds"] > seconds or report["lost"] < count:
                 yield "reconnect", "connections were lost before the kill"
@@ -192,7 +196,8 @@ def show(results: dict[tuple[str, str], float | str], given: argparse.Namespace)
     titles = [title for broker in given.broker for title in (BROKERS[broker][0], *["Warren's advantage"] * compares(broker))]
     print(f"| | {' | '.join(titles)} |\n| --- |{' ---: |' * len(titles)}")
     for row, (label, form, is_more_better) in rows.items():
-        cells, own = [], results.get((row, "warren"))
+        cells = []
+        own = results.get((row, "warren"))
         for broker in given.broker:
             value = results.get((row, broker), "–")
             cells.append(value if isinstance(value, str) else format(value, form))
@@ -208,7 +213,8 @@ def log(text: str) -> None:
 
 
 def measure(results: dict[tuple[str, str], float | str], given: argparse.Namespace) -> None:
-    samples, loads = collections.defaultdict(list), [scenario for scenario in given.scenario if scenario != "idle"]
+    samples = collections.defaultdict(list)
+    loads = [scenario for scenario in given.scenario if scenario != "idle"]
     with contextlib.ExitStack() as stack:
         brokers = {name: stack.enter_context(BROKERS[name][1](False)) for name in given.broker if loads}
         for broker in brokers.values() if "qos1" in loads else ():
@@ -237,7 +243,8 @@ def main() -> None:
     parser.add_argument("--connections", type=int, default=min(100_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - RESERVED_FILES),
                         help="default: 100,000, or as many as the file limit allows (%(default)s)")
     parser.add_argument("--timeout", type=int, default=60, help="the seconds in which all clients must connect or reconnect")
-    given, results = parser.parse_args(), {}
+    given = parser.parse_args()
+    results = {}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     try:
         measure(results, given)

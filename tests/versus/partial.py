@@ -18,7 +18,8 @@ import pika
 from tests.support.cluster import PERSISTENT, Cluster, eventually
 
 # The seconds in which a broker may adapt, and the seconds of the measurement that follows.
-ADAPTATION, WINDOW = 5, 5
+ADAPTATION = 5
+WINDOW = 5
 # Each row with its slow node and the delay of that node's syncs in milliseconds. The cut comes last.
 SLOW_DISKS = {"none": (1, 0), "a mirror's disk, 100 ms": (2, 100), "a mirror's disk, 900 ms": (2, 900), "the leader's disk, 300 ms": (1, 300)}
 CUT = "link from leader to mirror"
@@ -56,7 +57,8 @@ def median_confirm(uris: list[str], queue: str, fault) -> float | None:
     with pika.BlockingConnection(pika.URLParameters(uris[0])) as connection:
         arguments = {"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"}
         connection.channel().queue_declare(queue, durable=True, arguments=arguments)
-    confirms, done = [], threading.Event()
+    confirms = []
+    done = threading.Event()
 
     def publish() -> None:
         while not done.is_set():

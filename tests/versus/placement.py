@@ -18,7 +18,8 @@ class Placement:
     """All queues of a cluster, led by one node with all replicas in sync. Requests go to the first node."""
 
     def __init__(self, cluster: Cluster, leader: Node):
-        self.nodes, self.leader = cluster.nodes, leader
+        self.nodes = cluster.nodes
+        self.leader = leader
         self.restored: tuple[int, int] | None = None
 
     def restore(self) -> None:

@@ -16,7 +16,8 @@ import pika
 from tests.support.cluster import WARREN, Cluster
 
 # Mirrored by the policy that RabbitMQ is given. `warren bench` numbers its queues.
-PREFIX, TARGET = "mirrored-from", "mirrored-to"
+PREFIX = "mirrored-from"
+TARGET = "mirrored-to"
 SOURCE = f"{PREFIX}-0"
 PREFETCH = 1000
 SHOVEL = json.dumps({
@@ -31,8 +32,12 @@ class Broker:
     """A broker under test, with its number of messages. `shovel` creates its shovel, and `no_shovel` deletes it."""
 
     def __init__(self, warren: str, name: str, uri: str, messages: int, shovel: list[str], no_shovel: list[str]):
-        self.warren, self.name, self.uri, self.messages = warren, name, uri, messages
-        self.set_up, self.take_down = shovel, no_shovel
+        self.warren = warren
+        self.name = name
+        self.uri = uri
+        self.messages = messages
+        self.set_up = shovel
+        self.take_down = no_shovel
 
     def bench(self, *options: str) -> list[str]:
         return [self.warren, "bench", "--uri", self.uri, "--json", "--messages", str(self.messages), *options]
@@ -81,8 +86,10 @@ class Broker:
 
 def compare(cluster: Cluster, options: argparse.Namespace) -> None:
     """Measures and prints."""
-    parameters, ctl = [WARREN, "parameters"], options.rabbitmqctl
-    which, node = ["shovel", "speed"], ["--node", cluster.nodes[0].http]
+    parameters = [WARREN, "parameters"]
+    ctl = options.rabbitmqctl
+    which = ["shovel", "speed"]
+    node = ["--node", cluster.nodes[0].http]
     brokers = [
         Broker(WARREN, "Warren", cluster.nodes[0].uri, 400_000,
                [*parameters, "set", *which, SHOVEL, *node], [*parameters, "clear", *which, *node]),
@@ -101,7 +108,8 @@ def compare(cluster: Cluster, options: argparse.Namespace) -> None:
     row = "{:<10} {:>24} {:>10} {:>16}".format
     print(row("", "consumer and publisher", "shovel", "shovel / plain"))
     for broker in brokers:
-        plain, shovel = medians[broker.name, "plain"], medians[broker.name, "shovel"]
+        plain = medians[broker.name, "plain"]
+        shovel = medians[broker.name, "shovel"]
         print(row(broker.name, f"{plain:,.0f}", f"{shovel:,.0f}", f"{shovel / plain:.0%}"))
     print(f"Warren's shovel against RabbitMQ's: {medians['Warren', 'shovel'] / medians['RabbitMQ', 'shovel']:.1f} times")
 

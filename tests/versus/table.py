@@ -28,11 +28,16 @@ from tests.support.cluster import Cluster
 from tests.support.processes import cpu_seconds
 from tests.versus import limits, perf_test, usage
 
-CPU, WRITTEN = "CPU µs per message", "bytes written per byte and node"
-SWITCHES, IDLE = "context switches per message", "% of a core per node"
-CORES, BUSIEST = "CPU cores", "CPU µs per message of the busiest thread"
-RATE, LATENCY = ("confirmed/s",), ("p50 ms", "p99 ms", CORES)
-CONFIRM_P50, CONFIRM_P99 = "confirm p50 ms", "confirm p99 ms"
+CPU = "CPU µs per message"
+WRITTEN = "bytes written per byte and node"
+SWITCHES = "context switches per message"
+IDLE = "% of a core per node"
+CORES = "CPU cores"
+BUSIEST = "CPU µs per message of the busiest thread"
+RATE = ("confirmed/s",)
+LATENCY = ("p50 ms", "p99 ms", CORES)
+CONFIRM_P50 = "confirm p50 ms"
+CONFIRM_P99 = "confirm p99 ms"
 NULL_BROKER = "Null broker"
 
 
@@ -104,7 +109,8 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
         options = [*options, "--queue-type", broker.queue_type]
     prefix = [] if "--queue-prefix" in options else ["--queue-prefix", broker.queue_type or "mirrored"]
     uris = [f"--uri={uri}" for uri in (broker.uris if is_spread else broker.uris[:1])]
-    clients, written = option(options, "--publishers", 1) + option(options, "--consumers", 1), written_bytes(broker.pids)
+    clients = option(options, "--publishers", 1) + option(options, "--consumers", 1)
+    written = written_bytes(broker.pids)
     with subprocess.Popen([warren, "bench", "--json", *uris, *prefix, *options], stdout=subprocess.PIPE) as generator:
         used = usage.under_load(broker.pids, generator, clients) if measures_cpu else None
         output = generator.communicate()[0]
@@ -112,7 +118,8 @@ def bench(warren: str, broker: Broker, options: list[str], is_spread: bool = Fal
         raise subprocess.CalledProcessError(generator.returncode, generator.args, output)
     report = json.loads(output)
     report = report.get("report", report)
-    rate, latency = report["confirm_rate"], report["end_to_end_latency"]
+    rate = report["confirm_rate"]
+    latency = report["end_to_end_latency"]
     stored = report["confirmed"] * option(options, "--size", 1024) * len(broker.pids)
     figures = {"confirmed/s": rate, "delivered/s": report["deliver_rate"], "p50 ms": latency["p50"], "p99 ms": latency["p99"],
                CONFIRM_P50: report["confirm_latency"]["p50"], CONFIRM_P99: report["confirm_latency"]["p99"],
@@ -156,7 +163,8 @@ def idle(broker: Broker) -> dict[str, float]:
             channel.queue_declare(name, durable=True, arguments={"x-queue-type": broker.queue_type} if broker.queue_type else {})
     # Warren's queues fall asleep within two seconds.
     time.sleep(3)
-    begun, before = time.monotonic(), cpu_seconds(broker.pids)
+    begun = time.monotonic()
+    before = cpu_seconds(broker.pids)
     time.sleep(5)
     share = (cpu_seconds(broker.pids) - before) / (time.monotonic() - begun) / len(broker.pids)
     with pika.BlockingConnection(pika.URLParameters(broker.uris[0])) as connection:

@@ -57,6 +57,8 @@ def under_load(pids: list[int], generator: subprocess.Popen, clients: int) -> Us
         time.sleep(INTERVAL)
     if len(samples) < WARM_UP_SAMPLES + 2:
         raise RuntimeError("the load ended before its CPU use could be measured")
-    first, last = samples[WARM_UP_SAMPLES], samples[-1]
-    seconds, used = last.time - first.time, last.nanoseconds_by_thread - first.nanoseconds_by_thread
+    first = samples[WARM_UP_SAMPLES]
+    last = samples[-1]
+    seconds = last.time - first.time
+    used = last.nanoseconds_by_thread - first.nanoseconds_by_thread
     return Usage(used.total() / 1e9 / seconds, max(used.values()) / 1e9 / seconds, (last.switches - first.switches) / seconds)

@@ -68,7 +68,8 @@ fn parse(text: &str) -> Option<RotationSchedule> {
         Some(number)
     };
     let days = part('W', 0, 6).map(RotationDays::OfWeek).or_else(|| part('M', 1, 31).map(RotationDays::OfMonth));
-    let (hour, minute) = (part('D', 0, 23).or(days.map(|_| 0)), part('H', 0, 59).unwrap_or(0));
+    let hour = part('D', 0, 23).or(days.map(|_| 0));
+    let minute = part('H', 0, 59).unwrap_or(0);
     rest.is_empty().then(|| RotationSchedule {
         days: days.unwrap_or(RotationDays::All),
         hour,

@@ -107,7 +107,9 @@ pub(super) async fn resolve(
         found.set_ip(address_in_peer_network(address, found.ip(), listen, cluster).await.unwrap_or(found.ip()));
     }
     if !supports(listen, found) && !cluster.seeds.is_empty() {
-        let (ip, family, port) = (found.ip(), family(found), listen.port());
+        let ip = found.ip();
+        let family = family(found);
+        let port = listen.port();
         let reason =
             format!("{ip} is an {family} address, but the node listens on {listen}; [::]:{port} accepts both families");
         return Err(failed(io::Error::new(ErrorKind::InvalidInput, reason)));
@@ -198,7 +200,10 @@ mod tests {
 
     #[test]
     fn the_best_address_of_a_name_is_served_reachable_and_of_the_preferred_family() {
-        let (v4, v6, loopback, link) = ("192.0.2.1:1", "[2001:db8::1]:1", "127.0.1.1:1", "[fe80::1]:1");
+        let v4 = "192.0.2.1:1";
+        let v6 = "[2001:db8::1]:1";
+        let loopback = "127.0.1.1:1";
+        let link = "[fe80::1]:1";
         for (found, listen, preferred, expected) in [
             ([v6, v4], "[::]:1", None, v6),
             ([v6, v4], "[::]:1", Some(AddressFamily::Ipv4), v4),

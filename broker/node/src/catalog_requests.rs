@@ -201,9 +201,11 @@ impl Proposals {
                     .then(|| Command::DeleteQueue { queue, compared: Some(catalog.position(queue)) })?
             }
             CatalogRequest::AddPartitions(count) => {
-                let (live, catalog) = (self.live(), self.membership.state());
+                let live = self.live();
+                let catalog = self.membership.state();
                 let known = catalog.queue(queue).filter(|_| catalog.wanted_partitions(queue) == Ok(Some(count)))?;
-                let (vhost, name) = (known.vhost.clone(), known.name.clone());
+                let vhost = known.vhost.clone();
+                let name = known.name.clone();
                 Command::Partitions(PartitionCommand::Add { vhost, name, count, live })
             }
             CatalogRequest::PartitionClear(count) => Command::Partitions(PartitionCommand::Clear { queue, count }),
@@ -245,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_hold_ends_and_starts_again_for_the_next_fault() {
-        let (mut hold, start) = (Hold::default(), Instant::now());
+        let mut hold = Hold::default();
+        let start = Instant::now();
         let held =
             [0, 4, 5, 9, 14].map(|second| hold.holds(start + Duration::from_secs(second), Duration::from_secs(5)));
         assert_eq!(held, [true, true, false, false, true]);

@@ -55,7 +55,8 @@ pub(super) async fn report_load(node: Arc<Node>) {
 pub(super) async fn evict(node: Arc<Node>, mut changed: watch::Receiver<()>) {
     while changed.changed().await.is_ok() {
         let catalog = node.membership.state();
-        let (cluster, here) = (&node.config.cluster.name, node.membership.process().node);
+        let cluster = &node.config.cluster.name;
+        let here = node.membership.process().node;
         node.registry
             .close(|_, access| deleted(&catalog, access).or_else(|| access.rejection(&catalog, cluster, here)));
     }

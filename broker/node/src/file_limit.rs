@@ -18,7 +18,9 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Warns at the start if there is room for fewer clients than configured, and watches until the
 /// task is dropped.
 pub(super) async fn watch(config: Config, clients: Arc<Clients>, raised: watch::Sender<Option<String>>) {
-    let (limit, room, wanted) = (descriptors::limit(), clients.settings().max_connections, config.amqp.max_connections);
+    let limit = descriptors::limit();
+    let room = clients.settings().max_connections;
+    let wanted = config.amqp.max_connections;
     if room < wanted {
         warn!(
             "the open file limit of {limit} allows {}, but amqp.max-connections is {wanted}; raise it with \

@@ -125,7 +125,8 @@ async fn store_rules(node: &Node, adjust: fn(TopologyRules, &TopologyRules) -> T
 
 async fn import(node: &Arc<Node>, path: &Path) -> Result<(), NodeError> {
     let failed = |file: &Path, reason: String| NodeError::Definitions { file: file.to_owned(), reason };
-    let (mut files, mut digest) = (Vec::new(), Sha256::new());
+    let mut files = Vec::new();
+    let mut digest = Sha256::new();
     for file in definition_files(path).map_err(|error| failed(path, error.to_string()))? {
         let text = read_text(&file).map_err(|error| failed(&file, error.to_string()))?;
         digest.update(Sha256::digest(&text));
@@ -198,7 +199,8 @@ async fn propose_once(node: &Node, next: impl Fn() -> Option<Command>) -> Result
 
 /// The command that sets a global parameter, unless it has that value.
 fn global_update(catalog: &State, name: &str, value: &str) -> Option<Command> {
-    let (key, value) = (globals::key(name), serde_json::Value::from(value).to_string());
+    let key = globals::key(name);
+    let value = serde_json::Value::from(value).to_string();
     (catalog.parameters().get(&key) != Some(&value)).then_some(Command::SetParameter { key, value })
 }
 
@@ -227,7 +229,8 @@ async fn update_password(node: &Node) -> Result<(), Box<dyn std::error::Error>> 
         tracing::warn!("the stored password stays: users.update-default-password never applies the built-in password");
         return Ok(());
     }
-    let (name, password) = (&node.config.users.default_user, node.config.users.password()?.expose().to_owned());
+    let name = &node.config.users.default_user;
+    let password = node.config.users.password()?.expose().to_owned();
     let Some(current) = node.catalog().user(name).map(|user| user.password_hash.clone()) else {
         tracing::warn!(user = %name, "cannot update the password of the default user, which does not exist");
         return Ok(());
@@ -305,7 +308,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_default_user_is_created_although_proposals_time_out() {
-        let (catalog, attempts) = (RefCell::new(State::default()), Cell::new(0));
+        let catalog = RefCell::new(State::default());
+        let attempts = Cell::new(0);
         // Every proposal times out, but every second one is applied all the same.
         let propose = |command: Command| {
             if attempts.replace(attempts.get() + 1) % 2 == 1 {

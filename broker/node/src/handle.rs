@@ -152,7 +152,8 @@ pub(super) fn propose(
     by: &str,
     command: Command,
 ) -> impl Future<Output = Result<Outcome, ProposeError>> + Send + use<> {
-    let (membership, events) = (membership.clone(), Arc::clone(events));
+    let membership = membership.clone();
+    let events = Arc::clone(events);
     let changing = events.has_subscribers().then(|| Changing::new(by, &membership.state(), &command));
     let command = membership.state().attributed(by, command);
     async move {
@@ -225,7 +226,8 @@ impl Broker for Node {
 
     fn storage(&self, queues: Vec<QueueId>) -> BoxFuture<'_, ports::Storage> {
         Box::pin(async move {
-            let (data, statuses) = (&self.config.node.data, self.shards.statuses_of(queues).await);
+            let data = &self.config.node.data;
+            let statuses = self.shards.statuses_of(queues).await;
             ports::Storage {
                 directory: std::path::absolute(data).unwrap_or_else(|_| data.clone()),
                 space: DiskSpace::of(data),
@@ -484,7 +486,8 @@ impl QueueStore for Node {
                 })
                 .collect::<Vec<_>>()
         };
-        let (database, shards) = (Arc::clone(&self.database), self.shards.clone());
+        let database = Arc::clone(&self.database);
+        let shards = self.shards.clone();
         let runtime = tokio::runtime::Handle::current();
         warren_tasks::spawn_blocking(move || {
             let send = |chunk| runtime.block_on(warren_backup::send_chunk(&to, chunk));

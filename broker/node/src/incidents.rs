@@ -31,7 +31,8 @@ pub(super) async fn watch(supervisor: Arc<Supervisor>, membership: Membership, r
     loop {
         supervisor.report_abandoned();
         incidents.resolve_names(|id| membership.state().queue(id).map(|it| (it.vhost.clone(), it.name.clone())));
-        let (text, saving) = (alarm(incidents), incidents.clone());
+        let text = alarm(incidents);
+        let saving = incidents.clone();
         // A stalled disk must not hide a new incident.
         if text.is_some() {
             raised.send_replace(text.clone());

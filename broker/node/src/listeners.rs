@@ -55,7 +55,8 @@ enum Socket {
 
 impl Entry {
     fn new(description: Option<Description>, listener: Listener, handlers: &Handlers) -> Self {
-        let (binding, socket) = (listener.binding(), Socket::Bound(Box::new(listener)));
+        let binding = listener.binding();
+        let socket = Socket::Bound(Box::new(listener));
         Self { description, binding, socket, connections: TaskTracker::new(), stop: handlers.stop.child_token() }
     }
 
@@ -66,7 +67,8 @@ impl Entry {
     fn accept(&mut self, handlers: &Handlers) {
         self.socket = match std::mem::replace(&mut self.socket, Socket::Closed) {
             Socket::Bound(listener) => {
-                let (clients, handler) = (Arc::clone(&handlers.clients), handlers.of(self.description.as_ref()));
+                let clients = Arc::clone(&handlers.clients);
+                let handler = handlers.of(self.description.as_ref());
                 Socket::Accepting(listener.spawn(clients, handler, self.connections.clone(), self.stop.clone()))
             }
             other => other,

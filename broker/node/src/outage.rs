@@ -33,9 +33,13 @@ impl Outage for OutageOf {
 
 /// Watches the node until the task is dropped.
 pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
-    let (membership, mut ticks) = (&node.membership, clock::ticks(INTERVAL));
+    let membership = &node.membership;
+    let mut ticks = clock::ticks(INTERVAL);
     let times_dropped = || membership.state().times_dropped(&membership.process());
-    let (mut excluded_since, mut outage_since, mut logged, mut drops) = (None, None, None, times_dropped());
+    let mut excluded_since = None;
+    let mut outage_since = None;
+    let mut logged = None;
+    let mut drops = times_dropped();
     let since = |before: Option<Instant>, now: bool| now.then(|| before.unwrap_or_else(Instant::now));
     let own: Arc<dyn Outage> = Arc::new(OutageOf(Arc::downgrade(&node)));
     let grace = node.config.cluster.outage_grace.get();

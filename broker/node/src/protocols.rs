@@ -59,8 +59,11 @@ pub(super) fn bind(listeners: Vec<ProtocolListener>) -> io::Result<Vec<(Descript
         }
         let port = wanted.advertised_port.unwrap_or(listener.address().port());
         let advertised = Advertised { listener: name.to_owned(), host: wanted.advertised_host, port };
-        let (address, tls) = (listener.address(), listener.tls().map(tls::Server::settings));
-        let (protocol, option, follows_client) = (wanted.protocol, wanted.option, wanted.follows_client);
+        let address = listener.address();
+        let tls = listener.tls().map(tls::Server::settings);
+        let protocol = wanted.protocol;
+        let option = wanted.option;
+        let follows_client = wanted.follows_client;
         bound.push((Description { protocol, option, name, address, advertised, follows_client, tls }, listener));
     }
     Ok(bound)
@@ -73,7 +76,8 @@ fn endpoint(protocol: Protocol, config: WebSocketConfig) -> Endpoint {
         _ => (warren_amqp10_server::SUBPROTOCOLS, false),
     };
     let WebSocketConfig { path, origins, max_frame_size, binary, .. } = config;
-    let (max_frame_size, prefers_text) = (max_frame_size.get(), accepts_text && !binary);
+    let max_frame_size = max_frame_size.get();
+    let prefers_text = accepts_text && !binary;
     Endpoint { path, subprotocols, origins, max_frame_size, accepts_text, prefers_text }
 }
 
@@ -94,7 +98,8 @@ impl Handlers {
     /// The handler for a listener of an optional protocol, or else that of AMQP.
     pub(super) fn of(&self, listener: Option<&Description>) -> Arc<dyn Handler> {
         let Some(listener) = listener else { return Arc::clone(&self.amqp) };
-        let (config, registry) = (&self.config, self.clients.registry());
+        let config = &self.config;
+        let registry = self.clients.registry();
         let stomp = |transport| {
             let product = format!("{}/{}", config.amqp.product, config.amqp.version);
             StompServer::handler(registry, config.stomp.clone(), product, transport)

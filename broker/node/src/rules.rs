@@ -66,7 +66,8 @@ pub(super) fn rules(state: &State, id: QueueId, queue: &Queue, has_bucket: bool)
     if queue.is_link_buffer() {
         // Only a link that reconnects returns messages, and they must keep their order.
         let Rules { standby, cluster_version, .. } = common;
-        let (traced, max_returns_in_place) = (state.policies().traces(queue), None);
+        let traced = state.policies().traces(queue);
+        let max_returns_in_place = None;
         let partition = partition(state, id);
         return Arc::new(Rules {
             is_link_buffer: true,
@@ -144,7 +145,8 @@ fn as_in_4_3(rules: Rules, delays: &DelayedRetry) -> Rules {
 }
 
 fn partition(state: &State, id: QueueId) -> Partition {
-    let (partitions, index) = (state.partitioning(id), id.partition());
+    let partitions = state.partitioning(id);
+    let index = id.partition();
     let wanted = (index == 0).then(|| state.requested_partitions(id).ok()).flatten().flatten();
     Partition { index, count: partitions.count(), wanted, is_clearing: partitions.is_clearing(index) }
 }

@@ -72,7 +72,8 @@ impl Runtime {
                 let level: Level = serde_json::from_value(name.as_str().into())?;
                 self.log.set_level(level)?;
                 let log = &mut self.current.lock().config.log;
-                (log.level, log.file_level) = (level, None);
+                log.level = level;
+                log.file_level = None;
             }
             SettingChange::ReopenLog => self.log.reopen(),
             SettingChange::MemoryHighWatermark(amount) => {
@@ -113,7 +114,8 @@ impl Runtime {
     /// Whether the last measurement had these limits, and its alarms have reached gossip, where checks read them.
     fn reports_alarms_for(&self, limits: &Resources) -> bool {
         let measured = *self.node.resources.borrow();
-        let (raised, here) = (alarms::alarms(&measured), self.node.membership.process().node);
+        let raised = alarms::alarms(&measured);
+        let here = self.node.membership.process().node;
         let own = self.node.membership.nodes().into_iter().filter(|node| node.node == here);
         let reported = own.flat_map(|node| node.alarms).filter(|alarm| [MEMORY_ALARM, DISK_ALARM].contains(&&**alarm));
         (measured.memory_limit, measured.disk_free_limit) == (limits.memory_limit, limits.disk_free_limit)
@@ -122,7 +124,8 @@ impl Runtime {
 }
 
 fn set_disk_limit(alarms: &mut AlarmConfig, limit: Size) {
-    (alarms.disk_free_limit, alarms.disk_free_limit_relative) = (limit, None);
+    alarms.disk_free_limit = limit;
+    alarms.disk_free_limit_relative = None;
 }
 
 fn size(amount: Amount) -> io::Result<Size> {

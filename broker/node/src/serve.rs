@@ -81,7 +81,8 @@ pub(super) async fn serve(
     };
     let incidents = supervisor.incidents().clone();
     let (node, clients, channels) = assemble(config, &sockets, database, incidents, shares.clients).await?;
-    let (config, membership) = (&node.config, &node.membership);
+    let config = &node.config;
+    let membership = &node.membership;
     let running = Running::new(Arc::clone(&node), clients, &sockets, supervisor);
     let Sockets { peer, http, amqp, optional, https, additional, .. } = sockets;
     let listeners = Arc::new(Listeners::new(amqp, optional, running.handlers(), membership.clone(), channels.listed));
@@ -91,7 +92,8 @@ pub(super) async fn serve(
     let api = running.create_api(additional.metrics.is_some());
     let (set_thresholds, thresholds) = watch::channel(config.alarms.clone());
     if let Some(control) = control {
-        let (listeners, log) = (Arc::clone(&listeners), Arc::clone(&log.control));
+        let listeners = Arc::clone(&listeners);
+        let log = Arc::clone(&log.control);
         control.attach(&api, Arc::new(Runtime::new(Arc::clone(&node), listeners, log, set_thresholds)));
     }
     running.tasks.spawn("readiness", readiness::watch(Arc::clone(&node)));
@@ -256,7 +258,8 @@ impl Running {
 
     fn start_mover(&self, moves: mpsc::UnboundedReceiver<Vec<Moves>>) {
         let Self { node, clients, tasks, .. } = self;
-        let (me, shards) = (node.membership.process(), node.shards.clone());
+        let me = node.membership.process();
+        let shards = node.shards.clone();
         let max_properties_size = clients.settings().max_properties_size;
         let report = Box::new(move |reports| shards.transferred(reports));
         tasks.spawn("mover", transfer::run(moves, me, node.routes.clone(), node.clone(), max_properties_size, report));
@@ -324,7 +327,8 @@ impl Running {
                 links_stop.clone(),
             ),
         );
-        let (alarm, registry) = (node.blocked(), Arc::clone(&node.registry));
+        let alarm = node.blocked();
+        let registry = Arc::clone(&node.registry);
         let is_blocked = Arc::new(move |vhost: &str| alarm.borrow().is_some() || registry.quotas().is_exhausted(vhost));
         let prepared = warren_tasks::spawn(
             "prepared",

@@ -38,7 +38,8 @@ pub(super) fn start(
     let shards = Arc::new(node.shards.clone());
     let points = RestorePoints::new(node.clone(), node.membership.clone(), node.archiver.clone());
     tasks.spawn("restore-points", {
-        let (points, node) = (points.clone(), Arc::clone(node));
+        let points = points.clone();
+        let node = Arc::clone(node);
         async move { points.run(&node.shards, &node.config.node.data).await }
     });
     let metrics = Arc::new(
@@ -49,7 +50,8 @@ pub(super) fn start(
     );
     let standby = Standby::new(node.clone(), shards.clone(), node.clone());
     tasks.spawn("metrics", {
-        let (metrics, membership) = (Arc::clone(&metrics), node.membership.clone());
+        let metrics = Arc::clone(&metrics);
+        let membership = node.membership.clone();
         async move { metrics.run(&membership).await }
     });
     tasks.spawn("standby", {

@@ -86,7 +86,8 @@ pub(super) fn shard(config: &Config) -> warren_shard::Settings {
 pub(super) fn clients(config: &Config, sockets: usize, memory: &Budget) -> warren_client_layer::Settings {
     /// The bytes of a content header frame besides the properties.
     const FRAME_OVERHEAD: usize = 20;
-    let (amqp, defaults) = (&config.amqp, warren_client_layer::Settings::default());
+    let amqp = &config.amqp;
+    let defaults = warren_client_layer::Settings::default();
     let max_handshakes = defaults.max_handshakes.min(sockets / 8);
     warren_client_layer::Settings {
         cluster_name: config.cluster.name.clone(),

@@ -33,13 +33,15 @@ fn main() -> io::Result<()> {
         let mut zipped = GzEncoder::new(Vec::new(), Compression::best());
         zipped.write_all(plain)?;
         // Builds of several checkouts may share one target directory, so the list names files beside it.
-        let (plain_at, zipped_at) = (format!("{nth}.plain"), format!("{nth}.gz"));
+        let plain_at = format!("{nth}.plain");
+        let zipped_at = format!("{nth}.gz");
         fs::write(out.join(&plain_at), &*plain)?;
         fs::write(out.join(&zipped_at), zipped.finish()?)?;
         let mut tag = DefaultHasher::new();
         plain.hash(&mut tag);
         let path = format!("/page/{}", file.strip_prefix(directory).map_err(io::Error::other)?.display());
-        let (tag, media) = (format!("\"{:016x}\"", tag.finish()), media(file)?);
+        let tag = format!("\"{:016x}\"", tag.finish());
+        let media = media(file)?;
         writeln!(
             list,
             "File {{ path: {path:?}, media: {media:?}, tag: {tag:?}, plain: include_bytes!({plain_at:?}), zipped: include_bytes!({zipped_at:?}) }},",

@@ -79,8 +79,8 @@ pub(super) fn explain(client: &Client, queue: &str) -> Result<(), CliError> {
 }
 
 pub(super) fn browse(client: &Client, queue: &str, options: &Selection) -> Result<(), CliError> {
-    let (mut all, truncate) =
-        (MessagePage { messages: Vec::new(), next: options.after.clone() }, options.truncate.to_string());
+    let mut all = MessagePage { messages: Vec::new(), next: options.after.clone() };
+    let truncate = options.truncate.to_string();
     // With a selector, pages may be empty before the end.
     loop {
         let count = (options.count as usize - all.messages.len()).min(PAGE).to_string();
@@ -104,7 +104,9 @@ pub(super) fn browse(client: &Client, queue: &str, options: &Selection) -> Resul
 fn show(QueuedMessage { id, state, returns, json, fields, .. }: &QueuedMessage) -> Result<(), CliError> {
     let field = |name: &str| fields.get(name).unwrap_or(&Value::Null);
     let returned = if *returns > 0 { format!(", returned {}", plural(returns, "time")) } else { String::new() };
-    let (exchange, key, size) = (field("exchange"), field("routing_key"), field("payload_bytes").as_u64().unwrap_or(0));
+    let exchange = field("exchange");
+    let key = field("routing_key");
+    let size = field("payload_bytes").as_u64().unwrap_or(0);
     output::say(&format!("{id}: {state}{returned}, {}, exchange {exchange}, routing key {key}", output::bytes(size)))?;
     if field("properties").is_object() {
         output::say(&format!("  properties: {}", field("properties")))?;
@@ -121,10 +123,13 @@ fn show(QueuedMessage { id, state, returns, json, fields, .. }: &QueuedMessage) 
 
 /// Indents valid JSON. Unlike a parser, it keeps the digits of numbers and the order of keys.
 fn indented(json: &str) -> String {
-    let (mut out, mut depth, mut characters) = (String::new(), 0_usize, json.chars());
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut characters = json.chars();
     let mut previous = ' ';
     while let Some(character) = characters.find(|character| !character.is_ascii_whitespace()) {
-        let (has_opened, closes) = (matches!(previous, '{' | '['), matches!(character, '}' | ']'));
+        let has_opened = matches!(previous, '{' | '[');
+        let closes = matches!(character, '}' | ']');
         depth = (depth + usize::from(has_opened)).saturating_sub(closes.into());
         if previous == ',' || has_opened != closes {
             out.push('\n');

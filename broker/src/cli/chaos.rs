@@ -70,7 +70,8 @@ impl Args {
             let text = std::fs::read_to_string(file).map_err(CliError::file("read", file))?;
             return Ok(Box::new(std::iter::once(Schedule::parse(&text)?)));
         }
-        let (first, upgrades) = (self.seed.unwrap_or_else(Schedule::random_seed), self.upgrade_from.is_some());
+        let first = self.seed.unwrap_or_else(Schedule::random_seed);
+        let upgrades = self.upgrade_from.is_some();
         let generate = move |nth| {
             let seed = first.wrapping_add(nth);
             if self.disasters {

@@ -63,7 +63,8 @@ pub(super) fn run(client: &Client, args: &Args) -> Result<ExitCode, CliError> {
     })?;
     let request = DecommissionRequest { nodes: names.clone(), bandwidth: args.bandwidth.map(Size::get) };
     client.post::<()>("/api/balance/decommission", &request)?;
-    let (deadline, mut reported) = (Instant::now() + args.timeout.get(), None);
+    let deadline = Instant::now() + args.timeout.get();
+    let mut reported = None;
     let mut is_emptied = false;
     loop {
         let view: BalanceView = match client.get("/api/balance", &[]) {

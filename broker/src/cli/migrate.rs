@@ -187,7 +187,8 @@ fn target(args: &Args, client: &Client) -> Result<Uri, CliError> {
     let node = view.nodes.iter().find(|node| node.name == view.answered_by);
     let amqp = node.map(|node| node.amqp.clone()).filter(|amqp| !amqp.is_empty());
     let amqp = amqp.ok_or_else(|| CliError::Usage("the node reports no AMQP address: use --to-amqp".into()))?;
-    let (username, password) = (args.target.username.clone(), args.target.password().expose().to_owned());
+    let username = args.target.username.clone();
+    let password = args.target.password().expose().to_owned();
     Ok(Uri { username, password, ..Uri::guest(&amqp) })
 }
 
@@ -220,7 +221,8 @@ fn messages(
     let queues: Vec<(String, String)> =
         definitions.queues.iter().map(|queue| (queue.vhost.clone(), queue.name.clone())).collect();
     let lengths = |uri: &Uri| runtime.block_on(migrate::lengths(uri, &queues));
-    let (source, before) = (lengths(&from)?, lengths(&to)?);
+    let source = lengths(&from)?;
+    let before = lengths(&to)?;
     let mut journal = Journal::open(&args.journal, &from.to_string(), &to.to_string())?;
     if journal.is_resumed() {
         output::say(&format!("resuming from {}", args.journal.display()))?;

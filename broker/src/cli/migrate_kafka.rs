@@ -73,7 +73,8 @@ pub(super) fn run(from: &str, args: &Args, jobs: usize, target: &Target) -> Resu
         // A closed output must not end the migration, and the summary reports it.
         Event::Notice(notice) => _ = output::say(notice),
         Event::Progress(status) => {
-            let (line, mut shown) = (progress(status), shown.borrow_mut());
+            let line = progress(status);
+            let mut shown = shown.borrow_mut();
             if shown.as_ref().is_none_or(|(at, last)| at.elapsed() >= PROGRESS_INTERVAL && *last != line) {
                 output::complain(&line);
                 *shown = Some((Instant::now(), line));
@@ -115,7 +116,8 @@ fn listener_of(target: &Target) -> Result<Address, CliError> {
         return Err(CliError::Usage("the node reports no Kafka listener, or uses TLS: use --to".to_owned()));
     };
     let authority = format!("{}:{port}", node.authority.rsplit_once(':').map_or("", |(host, _)| host));
-    let (username, password) = (target.username.clone(), target.password().expose().to_owned());
+    let username = target.username.clone();
+    let password = target.password().expose().to_owned();
     Ok(Uri { authority, username, password, vhost: String::new(), ..node }.into())
 }
 

@@ -312,7 +312,8 @@ mod tests {
             ("user password bob new", "user passwd bob new"),
         ] {
             let parse = |line: &str| Cli::try_parse_from(["warren"].into_iter().chain(line.split(' ')));
-            let (now, before) = (parse(now).unwrap(), parse(before).unwrap());
+            let now = parse(now).unwrap();
+            let before = parse(before).unwrap();
             assert_eq!(format!("{now:?}"), format!("{before:?}"));
         }
         assert!(Cli::try_parse_from(["warren", "user", "list", "--json"]).unwrap().json);

@@ -153,7 +153,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
 }
 
 fn delete_retained(client: &Client, vhost: &Vhost, filter: &str, consent: Consent) -> Result<MqttDeleted, CliError> {
-    let (path, mut found) = (vhost.path("retained", None), Vec::<MqttRetained>::new());
+    let path = vhost.path("retained", None);
+    let mut found = Vec::<MqttRetained>::new();
     let removal = consent.review(|| {
         found = client.get(&path, &[("filter", filter)])?;
         Ok(found.iter().map(|it| Item::in_vhost("retained message", &it.name, &vhost.vhost)).collect())

@@ -104,7 +104,8 @@ pub(super) fn delete(
     vhost: &str,
     name: &str,
 ) -> Result<(), CliError> {
-    let (client, path) = (Client::new(target), path(component, vhost, name));
+    let client = Client::new(target);
+    let path = path(component, vhost, name);
     let removal = consent.review_at(&client, &path, &Item::in_vhost(component, name, vhost))?;
     client.delete::<()>(&path, &[])?;
     removal.report()

@@ -105,7 +105,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::DeleteTopic { user, exchange, vhost, consent } => {
             let path = path("topic-permissions", vhost, user);
             let removal = consent.review(|| {
-                let (all, kind) = (rows(&client, &path)?, format!("topic permissions of user '{user}' for exchange"));
+                let all = rows(&client, &path)?;
+                let kind = format!("topic permissions of user '{user}' for exchange");
                 let names = all.iter().map(|row| field(row, "exchange"));
                 let selected = names.filter(|name| exchange.as_deref().is_none_or(|exchange| exchange == *name));
                 Ok(selected.map(|name| Item::in_vhost(&kind, name, vhost)).collect())

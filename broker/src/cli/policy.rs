@@ -162,7 +162,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::Delete { name, vhost, operator, consent, target } => {
             let (kind, route) =
                 if *operator { ("operator policy", "operator-policies") } else { ("policy", "policies") };
-            let (client, path) = (Client::new(target), format!("/api/{route}/{}/{}", encode(vhost), encode(name)));
+            let client = Client::new(target);
+            let path = format!("/api/{route}/{}/{}", encode(vhost), encode(name));
             let removal = consent.review_one(&Item::in_vhost(kind, name, vhost))?;
             client.delete::<()>(&path, &[])?;
             removal.report()?;
@@ -259,7 +260,8 @@ fn replace_all(client: &Client, mut request: PolicyText, consent: Consent) -> Re
         let diff = client.post(DIFF, &request).unwrap_or_default();
         return Ok(with_removed(client.post(APPLY, &request)?, diff));
     }
-    let (mut question, mut diff) = (Question::new("remove"), PolicyDiff::default());
+    let mut question = Question::new("remove");
+    let mut diff = PolicyDiff::default();
     loop {
         question.settle(|| {
             diff = client.post(DIFF, &request)?;
@@ -326,7 +328,8 @@ fn diff(source: &Source, target: &Target, json: bool) -> Result<(), CliError> {
     for (kind, lines) in [("effect", &diff.effects), ("warning", &diff.warnings)] {
         lines.iter().try_for_each(|line| output::say(&format!("{kind}: {line}")))?;
     }
-    let (policies, queues) = (diff.removed.len() + diff.added.len() + diff.changed.len(), diff.queues.len());
+    let policies = diff.removed.len() + diff.added.len() + diff.changed.len();
+    let queues = diff.queues.len();
     output::say(&format!("{} and {} would change", plural(policies, "policy"), plural(queues, "queue")))
 }
 
@@ -389,7 +392,8 @@ mod tests {
     fn a_plan_is_compared_part_by_part() {
         let now = "Policy 'a' applies: the queue is mirrored on up to 2 nodes; the first leads. A confirm means: x.";
         let then = now.replace("up to 2", "up to 3");
-        let (now, then) = (sentences(now), sentences(&then));
+        let now = sentences(now);
+        let then = sentences(&then);
         let changed: Vec<_> = now.iter().filter(|part| !then.contains(part)).collect();
         assert_eq!(changed, ["the queue is mirrored on up to 2 nodes"]);
     }

@@ -382,7 +382,9 @@ fn lines(queue: &QueueRow) -> Vec<[String; 12]> {
     }
     for partition in &queue.partitions {
         let mut line = row(&partition.row);
-        (line[0], line[1], line[8]) = (String::new(), format!("  partition {}", partition.partition), String::new());
+        line[0] = String::new();
+        line[1] = format!("  partition {}", partition.partition);
+        line[8] = String::new();
         lines.push(line);
     }
     lines

@@ -76,7 +76,8 @@ pub(super) fn run(settings: &Settings, further: &[String]) -> Result<ExitCode, C
     let log = server::start_logging(&config).or_else(|error| {
         // Containers often have a read-only /var/log.
         notes.push(Note::Warning(format!("{error}; logging to standard output instead")));
-        (config.log.file, config.log.console) = (None, Console::Stdout);
+        config.log.file = None;
+        config.log.console = Console::Stdout;
         server::start_logging(&config)
     })?;
     for note in notes {
@@ -88,7 +89,8 @@ pub(super) fn run(settings: &Settings, further: &[String]) -> Result<ExitCode, C
     if let (Some(file), Console::Off) = (&config.log.file, config.log.console) {
         output::complain(&format!("Starting Warren as {}. Logs: {}", config.node.name, file.display()));
     }
-    let ([plain, secured], has_file) = (config.amqp_addresses(), config.log.file.is_some());
+    let [plain, secured] = config.amqp_addresses();
+    let has_file = config.log.file.is_some();
     // Testcontainers and start-up scripts wait for these exact texts.
     let on_serving = move || {
         plain.iter().for_each(|address| info!("started TCP listener on {address}"));
@@ -149,7 +151,8 @@ fn detach(config: &Config) -> Result<(), CliError> {
         output::complain(&format!("warning: {} is already running", config.node.name));
         return Ok(());
     }
-    let (mut node, started) = (spawn().map_err(failed)?, Instant::now());
+    let mut node = spawn().map_err(failed)?;
+    let started = Instant::now();
     while !answers() && started.elapsed() < DETACH_TIMEOUT {
         if let Some(status) = node.try_wait().map_err(failed)? {
             return Err(CliError::Node(format!(

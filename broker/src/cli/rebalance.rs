@@ -140,7 +140,8 @@ fn follow(client: &Client, deadline: Instant) -> Result<(Option<RebalanceRow>, E
             output::say("the cluster has not been rebalanced yet")?;
             return Ok((None, ExitCode::SUCCESS));
         };
-        let (state, is_late) = (rebalance.state, Instant::now() >= deadline);
+        let state = rebalance.state;
+        let is_late = Instant::now() >= deadline;
         if state != RebalanceState::Running || is_late || reported.elapsed() >= REPORT {
             output::say(&progress(&rebalance))?;
             reported = Instant::now();

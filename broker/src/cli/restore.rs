@@ -142,7 +142,8 @@ fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection
     };
     if let Some(path) = &args.from {
         let source = Source::open(path)?;
-        let (mut manifest, origin) = (source.manifest()?, path.display().to_string());
+        let mut manifest = source.manifest()?;
+        let origin = path.display().to_string();
         let summary = select(&source, &mut manifest, &origin, None)?;
         return Ok(Selection { source: Box::new(source), manifest, origin, summary });
     }

@@ -185,7 +185,8 @@ pub(super) fn show(rows: Vec<LinkRow>) -> Result<(), CliError> {
                 .unwrap_or_else(|| "original exchange".to_owned());
             format!("{what} at {}", part("uri").unwrap_or_default())
         };
-        let (from, to) = (end("src"), end("dest"));
+        let from = end("src");
+        let to = end("dest");
         let name = match &row.upstream {
             Some(upstream) => format!("{} from {upstream}", row.name),
             None => row.name.clone(),

@@ -115,7 +115,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         show(view)?;
         for link in broken_links.iter().take(MAX_LINKS) {
             let from = link.upstream.as_ref().map(|upstream| format!(" from '{upstream}'")).unwrap_or_default();
-            let (LinkRow { kind, name, vhost, .. }, error) = (link, shovel::last_error(link));
+            let LinkRow { kind, name, vhost, .. } = link;
+            let error = shovel::last_error(link);
             output::say(&format!("{kind} link '{name}'{from} in vhost '{vhost}' cannot connect: {error}"))?;
         }
         if broken_links.len() > MAX_LINKS {

@@ -25,7 +25,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
     let found: Value = Client::new(&args.target).get(&path, &[])?;
     let events = found["events"].as_array().cloned().unwrap_or_default();
     let is_known = !events.is_empty();
-    let (silent, is_traced) = (found["silent"].clone(), found["traced"] == true);
+    let silent = found["silent"].clone();
+    let is_traced = found["traced"] == true;
     output::show(found, |_| {
         if is_known {
             output::table(["time", "queue", "event", "details"], events.iter().map(line))?;

@@ -147,7 +147,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
                     let topics = user.topics.iter().flat_map(|(vhost, exchanges)| {
                         exchanges.iter().map(move |(name, may)| format!("{vhost}: {name}: {} {}", may.write, may.read))
                     });
-                    let (permissions, topics): (Vec<String>, Vec<String>) = (permissions.collect(), topics.collect());
+                    let permissions: Vec<String> = permissions.collect();
+                    let topics: Vec<String> = topics.collect();
                     let tags = output::names(&user.tags);
                     [user.name, tags, permissions.join("\n"), topics.join("\n"), limit::shown(&user.limits)]
                 });

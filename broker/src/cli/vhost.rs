@@ -63,7 +63,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
         Action::Trace { name, off } => {
             // Nodes of earlier releases ignore `keep`, and clear the description and tags unless they are repeated.
             let known: Value = client.get(&path(name), &[])?;
-            let (description, tags) = (&known["description"], &known["tags"]);
+            let description = &known["description"];
+            let tags = &known["tags"];
             let keep = ["description", "tags"];
             let body = json!({"description": description, "tags": tags, "keep": keep, "tracing": !off});
             client.put::<()>(&path(name), &body)?;

@@ -46,7 +46,8 @@ fn archiving_policy(config: &Config) -> Option<String> {
 
 /// Only a running node knows the cluster's policies, and whether its writes succeed.
 fn alarm(config: &Config) -> Option<Finding> {
-    let (alarms, prefix) = (ports::health(config).ok()?.alarms, format!("{}: archive: ", config.node.name));
+    let alarms = ports::health(config).ok()?.alarms;
+    let prefix = format!("{}: archive: ", config.node.name);
     let cause = alarms.iter().find_map(|alarm| alarm.strip_prefix(&prefix))?;
     Some(Finding::problem(ABOUT, cause, "see docs/operations/object-storage.md#outages"))
 }

@@ -79,8 +79,8 @@ fn permissions(data: &Path, directory: &Path) -> Finding {
 }
 
 fn space(config: &Config, directory: &Path) -> Finding {
-    let (free, limit) =
-        (warren_node::free(directory).unwrap_or(u64::MAX), config.alarms.min_disk_free(warren_node::memory("self")));
+    let free = warren_node::free(directory).unwrap_or(u64::MAX);
+    let limit = config.alarms.min_disk_free(warren_node::memory("self"));
     let says = format!("{} free; publishers are blocked below {}", bytes(free), bytes(limit));
     let advice = "free up disk space, or lower alarms.disk-free-limit";
     match free {
@@ -103,7 +103,8 @@ fn kind(directory: &Path) -> Finding {
 
 /// Times syncs of a file.
 fn sync(mut file: File, directory: &Path) -> Finding {
-    let (begun, mut took) = (Instant::now(), Vec::with_capacity(SYNCS));
+    let begun = Instant::now();
+    let mut took = Vec::with_capacity(SYNCS);
     while took.len() < SYNCS && begun.elapsed() < MAX_SYNC_TEST_TIME {
         let started = Instant::now();
         if let Err(error) = file.write_all(&[0x77; BLOCK]).and_then(|()| file.sync_data()) {
@@ -118,7 +119,8 @@ fn sync(mut file: File, directory: &Path) -> Finding {
 fn judge(took: &mut [Duration]) -> Finding {
     took.sort_unstable();
     let at = |share: usize| took.get(took.len() * share / 100).copied().unwrap_or_default();
-    let (median, slowest) = (at(50), at(99));
+    let median = at(50);
+    let slowest = at(99);
     let says = format!("fsync latency is {median:.0?} (median), {slowest:.0?} (p99)");
     if median < TOO_QUICK {
         let says = format!("{says}: too fast for a disk, so fsync does not reach it");

@@ -141,7 +141,8 @@ fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
 }
 
 fn clock(name: &str, ahead: i64) -> Finding {
-    let (seconds, direction) = (ahead.unsigned_abs() as f64 / 1_000.0, if ahead > 0 { "ahead" } else { "behind" });
+    let seconds = ahead.unsigned_abs() as f64 / 1_000.0;
+    let direction = if ahead > 0 { "ahead" } else { "behind" };
     let says = format!("the clock of {name} is {seconds:.3} s {direction}");
     match ahead.unsigned_abs() > MAX_CLOCK_SKEW_MS {
         true => {

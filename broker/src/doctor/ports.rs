@@ -41,7 +41,8 @@ fn listeners(config: &Config) -> Vec<(String, SocketAddr, bool)> {
 /// Also returns the node's process, if it runs and can be seen.
 pub(super) fn check(config: &Config) -> (Vec<Finding>, Option<i32>) {
     let mut findings = Vec::new();
-    let (mut free, mut own) = (0, Vec::new());
+    let mut free = 0;
+    let mut own = Vec::new();
     let serving = serving(config);
     for (option, address, udp) in listeners(config) {
         let place = format!("{option} = {address}");
@@ -142,7 +143,9 @@ mod tests {
         let address = taken.local_addr().unwrap();
         let mut config = Config::default();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        (config.http.listen, config.peer.listen, config.membership.listen) = (any, any, any);
+        config.http.listen = any;
+        config.peer.listen = any;
+        config.membership.listen = any;
         config.amqp.listen = any;
         assert_eq!(check(&config).0, [Finding::ok("ports", "all 4 ports are free")]);
         config.amqp.listen = address;

@@ -114,10 +114,13 @@ mod tests {
         assert_eq!([Some(90), Some(7), None].map(grade), [Grade::Ok, Grade::Warning, Grade::Problem]);
         let mut config = Config::default();
         assert_eq!((amqp(&config), https(&config)), (Vec::new(), Vec::new()));
-        let (file, key) = (Some("/nowhere/c.pem".into()), Some("/nowhere/k.pem".into()));
+        let file = Some("/nowhere/c.pem".into());
+        let key = Some("/nowhere/k.pem".into());
         config.tls.listen = Some(([127, 0, 0, 1], 5671).into());
-        (config.tls.certificate, config.tls.key) = (file.clone(), key.clone());
-        (config.http.certificate, config.http.key) = (file, key);
+        config.tls.certificate = file.clone();
+        config.tls.key = key.clone();
+        config.http.certificate = file;
+        config.http.key = key;
         for found in [amqp(&config), https(&config)] {
             assert!(found[0].says.starts_with("/nowhere/"));
         }

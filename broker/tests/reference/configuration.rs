@@ -28,7 +28,9 @@ fn section(name: &str, body: &str) -> String {
     for block in body.split("\n\n") {
         let description = comment(block);
         let lines = block.lines().filter(|line| !line.starts_with("# "));
-        let (mut keys, mut defaults, mut examples) = (Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut defaults = Vec::new();
+        let mut examples = Vec::new();
         for (key, value) in lines.filter_map(|line| line.strip_prefix('#')?.split_once(" = ")) {
             keys.push(format!("`{key}`"));
             if options.iter().any(|(option, default)| *option == format!("{name}.{key}") && default.is_none()) {

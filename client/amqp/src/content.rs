@@ -66,7 +66,8 @@ impl Reassembler {
                 if self.max_body_size.is_some_and(|max| header.body_size > max) {
                     return Err(ContentError::TooLarge(header.body_size));
                 }
-                (content.properties, self.missing) = (header.properties, header.body_size);
+                content.properties = header.properties;
+                self.missing = header.body_size;
                 if self.missing == 0 {
                     return Ok(self.pending.take());
                 }

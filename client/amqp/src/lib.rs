@@ -220,7 +220,8 @@ impl Client {
     }
 
     fn sasl_response(&self, mechanism: Mechanism) -> Bytes {
-        let (user, password) = (&self.uri().username, &self.uri().password);
+        let user = &self.uri().username;
+        let password = &self.uri().password;
         match mechanism {
             Mechanism::Plain => Bytes::from([&[0], user.as_bytes(), &[0], password.as_bytes()].concat()),
             Mechanism::AmqPlain => {

@@ -111,7 +111,8 @@ impl Receiver {
     /// Lets the broker send until `prefetch` messages are unsettled, or the link has received `limit` in all. After a
     /// reduction, messages that are under way still arrive.
     pub fn set_prefetch(&mut self, prefetch: u32, limit: u64) {
-        (self.prefetch, self.limit) = (prefetch, limit);
+        self.prefetch = prefetch;
+        self.limit = limit;
         self.renew_credit();
     }
 
@@ -174,8 +175,8 @@ impl Receiver {
         let mut partial = match (self.partial.take(), transfer.delivery_id) {
             (Some(partial), _) => partial,
             (None, Some(id)) => {
-                (self.delivery_count, self.credit) =
-                    (self.delivery_count.wrapping_add(1), self.credit.saturating_sub(1));
+                self.delivery_count = self.delivery_count.wrapping_add(1);
+                self.credit = self.credit.saturating_sub(1);
                 Partial { id, settled: false, message: BytesMut::new() }
             }
             (None, None) => return Err(self.session.unexpected("transfer without a delivery ID")),
@@ -214,7 +215,9 @@ impl Receiver {
             while let Some(next) = ids.next_if_eq(&last.wrapping_add(1)) {
                 last = next;
             }
-            let (role, last, state) = (Role::Receiver, Some(last), Some(outcome.clone()));
+            let role = Role::Receiver;
+            let last = Some(last);
+            let state = Some(outcome.clone());
             self.session.out.frame(CHANNEL, &Disposition { role, first, last, settled: true, state, batchable: false });
         }
         drop(ids);

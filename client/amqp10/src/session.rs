@@ -118,7 +118,8 @@ impl Session {
 
         self.out.frame(CHANNEL, &Begin { incoming_window: WINDOW, outgoing_window: WINDOW, ..Begin::default() });
         let Body::Begin(begin) = self.reply().await? else { return Err(self.unexpected("reply to begin")) };
-        (self.next_incoming_id, self.remote_window) = (begin.next_outgoing_id, begin.incoming_window);
+        self.next_incoming_id = begin.next_outgoing_id;
+        self.remote_window = begin.incoming_window;
         Ok(())
     }
 
@@ -132,7 +133,8 @@ impl Session {
     ) -> Result<Attach, ClientError> {
         // Without this capability, Artemis creates a missing address as a topic, which drops the messages.
         let is_queue = !address.starts_with('/') && !address.starts_with("topic://");
-        let (address, capabilities) = (Some(address.to_owned()), Symbols::from_iter(is_queue.then_some("queue")));
+        let address = Some(address.to_owned());
+        let capabilities = Symbols::from_iter(is_queue.then_some("queue"));
         let (source, target) = match role {
             Role::Sender => (Source::default(), Target { address, capabilities, ..Target::default() }),
             Role::Receiver => (Source { address, capabilities, filter, ..Source::default() }, Target::default()),

@@ -64,7 +64,8 @@ async fn a_sender_respects_the_credit_and_the_window() {
     let mut payloads = Vec::new();
     // The first message has three frames. The third flow repeats the second, as if it had crossed a transfer.
     for (next_id, window, credit, expected) in [(0, 2, 1, 2), (2, 9, 1, 1), (2, 1, 2, 0), (3, 1, 2, 1)] {
-        let (next_incoming_id, link_credit) = (Some(next_id), Some(credit));
+        let next_incoming_id = Some(next_id);
+        let link_credit = Some(credit);
         broker.write(|out| {
             out.frame(0, &Flow { next_incoming_id, incoming_window: window, link_credit, ..Flow::default() })
         });

@@ -88,7 +88,9 @@ impl FromStr for Address {
         if text.contains('#') || path.contains('@') || (user.is_empty() && path.len() > 1) {
             return Err(AddressError::Form);
         }
-        let (is_tls, mut mechanism, mut tls_query) = (scheme == "kafkas", Mechanism::Plain, Vec::new());
+        let is_tls = scheme == "kafkas";
+        let mut mechanism = Mechanism::Plain;
+        let mut tls_query = Vec::new();
         for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
             let (name, value) = parameter.split_once('=').ok_or(AddressError::Form)?;
             let invalid = |reason| AddressError::Parameter(name.to_owned(), reason);
@@ -104,7 +106,8 @@ impl FromStr for Address {
                 _ => tls_query.push(parameter),
             }
         }
-        let (scheme, path) = (if is_tls { "amqps" } else { "amqp" }, if path == "/" { "" } else { path });
+        let scheme = if is_tls { "amqps" } else { "amqp" };
+        let path = if path == "/" { "" } else { path };
         let login = Uri::read(&format!("{scheme}://{user}@{}{path}?{}", bootstrap[0], tls_query.join("&")), "");
         let login = login.map_err(|error| match error {
             UriError::Form => AddressError::Form,

@@ -51,7 +51,8 @@ impl Connection {
         let failed = |cause| Error { broker: broker.to_owned(), cause };
         let transport = timeout(options.timeout, Transport::connect(&uri)).await;
         let transport = transport.map_err(|_| failed(Cause::Timeout("connecting")))?.map_err(|it| failed(it.into()))?;
-        let (input, versions) = (BytesMut::new(), Vec::new());
+        let input = BytesMut::new();
+        let versions = Vec::new();
         let mut connection =
             Self { broker: uri.authority, options, transport, input, correlation_id: 0, versions, session: None };
         connection.versions = connection.call(&api_versions::Request::default()).await?.api_keys;
@@ -68,7 +69,9 @@ impl Connection {
     }
 
     async fn log_in(&mut self, address: &Address) -> Result<(), Error> {
-        let (name, user, password) = (address.mechanism.name(), address.user(), &address.login.password);
+        let name = address.mechanism.name();
+        let user = address.user();
+        let password = &address.login.password;
         let offered = self.send(&sasl_handshake::Request { mechanism: name.to_owned() }).await?;
         if offered.error_code != ErrorCode::NONE {
             let others =
@@ -115,7 +118,8 @@ impl Connection {
     pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response, Error> {
         let version = self.version(request).ok_or_else(|| self.failed(Cause::Unsupported(R::NAME)))?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let (correlation_id, client_id) = (self.correlation_id, self.options.client_id.to_owned());
+        let correlation_id = self.correlation_id;
+        let client_id = self.options.client_id.to_owned();
         let header = Header { key: R::KEY, version, correlation_id, client_id };
         let frame = timeout(self.options.timeout, self.exchange(header.encode_request(request))).await;
         let frame = frame.map_err(|_| self.failed(Cause::Timeout(R::NAME)))?.map_err(|it| self.failed(it.into()))?;

@@ -28,11 +28,13 @@ pub fn committed(data: PartitionData, from: i64) -> Result<Committed, BatchError
     let mut aborted = data.aborted_transactions.unwrap_or_default();
     let mut pieces = data.records.unwrap_or_default().0;
     let mut rest = if pieces.len() == 1 { pieces.swap_remove(0) } else { Bytes::from(pieces.concat()) };
-    let (mut batches, mut next) = (Vec::new(), from);
+    let mut batches = Vec::new();
+    let mut next = from;
     while has_batch(&rest) {
         let batch = Batch::split(&mut rest)?;
         batch.check_crc()?;
-        let (producer, end) = (batch.producer_id(), batch.end_offset());
+        let producer = batch.producer_id();
+        let end = batch.end_offset();
         let has_begun = |it: &AbortedTransaction| it.producer_id == producer && it.first_offset < end;
         if batch.is_control() {
             // As in Kafka's Java client, only an abort marker ends an aborted transaction.

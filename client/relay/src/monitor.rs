@@ -73,7 +73,8 @@ pub(crate) async fn serve(
     outbox: String,
     reports: watch::Receiver<Report>,
 ) -> std::io::Result<()> {
-    let (checked, format) = (reports.clone(), [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")]);
+    let checked = reports.clone();
+    let format = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let routes = Router::new()
         .route("/health", get(async move || checked.borrow().check()))
         .route("/metrics", get(async move || (format, reports.borrow().metrics(&outbox))));

@@ -68,7 +68,8 @@ struct Candidate<'a, S> {
 
 impl<'a, S: Store> Candidate<'a, S> {
     fn new(shared: &'a Shared<S>) -> Self {
-        let (name, id) = (format!("relay:{}", shared.name), uuid::Uuid::now_v7().to_string());
+        let name = format!("relay:{}", shared.name);
+        let id = uuid::Uuid::now_v7().to_string();
         Self { store: &shared.store, name, id, renewals: 0, seen: (None, Instant::now()) }
     }
 

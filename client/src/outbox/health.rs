@@ -135,7 +135,8 @@ impl<S: Store> Shared<S> {
     /// Logs and remembers the error of a background task.
     pub(super) fn note<T>(&self, what: &str, result: Result<T, DatabaseError>) -> Option<T> {
         let remember = |error| {
-            let (mut observations, text) = (self.observations.lock(), format!("{what}: {error}"));
+            let mut observations = self.observations.lock();
+            let text = format!("{what}: {error}");
             if observations.recent_error().is_none() {
                 tracing::warn!(outbox = self.name, "{text}");
                 observations.error = Some((text, Instant::now()));

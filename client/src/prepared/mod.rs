@@ -127,10 +127,13 @@ impl Broker {
         F: Fn(Delivery) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Decision, Failure>> + Send + 'static,
     {
-        let (broker, queue) = (self.clone(), prepared.into());
+        let broker = self.clone();
+        let queue = prepared.into();
         self.consumer(checks).run(move |question| {
-            let (broker, queue) = (broker.clone(), queue.clone());
-            let (id, priority) = (question.message_id().to_owned(), question.fields.priority);
+            let broker = broker.clone();
+            let queue = queue.clone();
+            let id = question.message_id().to_owned();
+            let priority = question.fields.priority;
             let attempt = attempt(&question).map(str::to_owned);
             let decided = decide(question);
             async move {

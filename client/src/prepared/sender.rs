@@ -117,7 +117,8 @@ impl<S: Store> PreparedSender<S> {
     /// # Errors
     /// The tables cannot be created.
     pub async fn open(broker: Broker, store: S, queue: impl Into<String>) -> Result<Self, DatabaseError> {
-        let (database, next_cleanup) = (store.identify().await?, Mutex::new(Instant::now()));
+        let database = store.identify().await?;
+        let next_cleanup = Mutex::new(Instant::now());
         Ok(Self(Arc::new(Inner { broker, store, queue: queue.into(), database, next_cleanup })))
     }
 
@@ -127,7 +128,8 @@ impl<S: Store> PreparedSender<S> {
     /// # Errors
     /// See [`PrepareError`].
     pub async fn prepare(&self, connection: &mut S::Connection, message: Message) -> Result<Prepared, PrepareError> {
-        let (inner, now) = (&self.0, after(Duration::ZERO));
+        let inner = &self.0;
+        let now = after(Duration::ZERO);
         let attempt = format!("{}/{now}/{}", inner.database, uuid::Uuid::now_v7());
         // The record comes first, so that a check-back finds its lock.
         inner.store.record(connection, &attempt, now).await.map_err(PrepareError::Database)?;

@@ -334,9 +334,12 @@ mod tests {
     async fn a_second_consumer_waits_for_the_first() {
         let server = Server::start();
         let inbox = server.inbox().await;
-        let (begun, resume) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let begun = Arc::new(Notify::new());
+        let resume = Arc::new(Notify::new());
         let first = {
-            let (inbox, begun, resume) = (inbox.clone(), Arc::clone(&begun), Arc::clone(&resume));
+            let inbox = inbox.clone();
+            let begun = Arc::clone(&begun);
+            let resume = Arc::clone(&resume);
             tokio::spawn(async move {
                 let work = async {
                     begun.notify_one();

@@ -269,7 +269,8 @@ async fn a_duplicate_message_is_handled_once() {
     let inbox = Inbox::open(shop.database.clone(), "packing").await.unwrap();
     let pool = shop.pool().clone();
     let running = shop.broker.consumer("orders").run(move |order| {
-        let (inbox, pool) = (inbox.clone(), pool.clone());
+        let inbox = inbox.clone();
+        let pool = pool.clone();
         async move {
             let mut transaction = pool.begin().await?;
             if inbox.admit(&mut transaction, &order).await? {

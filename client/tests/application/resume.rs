@@ -66,7 +66,8 @@ impl Proxy {
 
 async fn forward(mut client: TcpStream, mut server: TcpStream, mut states: watch::Receiver<State>) {
     let cuts = states.borrow().cuts;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let mut reply_states = states.clone();
     let listen = async {
         let mut buffer = [0; 4096];

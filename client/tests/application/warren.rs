@@ -72,7 +72,8 @@ async fn the_library_answers_for_each_attempt() {
             transaction.commit().await.unwrap();
         }
     }
-    let (_checks, (_running, mut packing)) = (sender.answer_checks("orders.checks"), listen(&broker, "packing"));
+    let _checks = sender.answer_checks("orders.checks");
+    let (_running, mut packing) = listen(&broker, "packing");
     assert_eq!(next(&mut packing).await.body, "committed");
     assert!(packing.is_empty());
 }

@@ -213,7 +213,8 @@ pub(super) fn check_same_property<T: PartialEq + Display>(
     if received == current {
         return Ok(());
     }
-    let (received, current) = (format!("'{received}'"), format!("'{current}'"));
+    let received = format!("'{received}'");
+    let current = format!("'{current}'");
     Err(inequivalent(resource(), name, received, current))
 }
 
@@ -231,7 +232,8 @@ pub(super) fn check_same_arguments(
         (Some(value), Some(_)) => format!("'{value}'"),
     };
     for key in keys {
-        let (new, old) = (received.get(*key), current.get(*key));
+        let new = received.get(*key);
+        let old = current.get(*key);
         let equal = match (new, old) {
             (Some(new), Some(old)) => new.same_as(old),
             (None, None) => true,

@@ -107,7 +107,8 @@ impl State {
     /// # Errors
     /// [`Refusal::Policy`] names the policy that demands something else.
     pub fn check_replication(&self, declare: &DeclareQueue) -> Result<(), Refusal> {
-        let (plan, resource) = (self.first_plan(declare), Resource::queue(&declare.vhost, &declare.name));
+        let plan = self.first_plan(declare);
+        let resource = Resource::queue(&declare.vhost, &declare.name);
         if let Some(size) = group_size(&declare.arguments) {
             self.check_count(&plan, &resource, QueueType::Stream, size as usize)?;
         }
@@ -275,7 +276,8 @@ impl State {
         self.balancing.end_move(id, false);
         self.reassignments.entry(id).or_insert(before);
         self.amend(id, changes, |stream, assignment| {
-            (stream.arguments, stream.plan) = (arguments, plan);
+            stream.arguments = arguments;
+            stream.plan = plan;
             stream.called.extend(called);
             stream.set_target(assignment, replicas.to_vec());
         });
@@ -291,7 +293,8 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let (id, queue) = self.queue_named(vhost, name)?;
-        let (resource, kind) = (queue.resource(), queue.kind());
+        let resource = queue.resource();
+        let kind = queue.kind();
         if kind != QueueType::Quorum {
             return Err(Refusal::Argument(format!("{resource} is not a quorum queue")));
         }
@@ -326,7 +329,8 @@ impl State {
         self.reassignments.remove(&id);
         self.balancing.end_move(id, false);
         self.amend(id, changes, |stream, assignment| {
-            (stream.arguments, stream.plan) = (Arc::new(with_size(&stream.arguments, size)), plan);
+            stream.arguments = Arc::new(with_size(&stream.arguments, size));
+            stream.plan = plan;
             stream.set_target(assignment, target);
         });
         // Nodes, policies or other arguments may have changed since the start.

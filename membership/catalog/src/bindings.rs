@@ -70,7 +70,8 @@ impl State {
             }
         };
         let kind = self.exchange(&bind.vhost, &bind.exchange)?.routes_as();
-        let (routing_key, arguments) = (bind.routing_key.clone(), bind.arguments.clone());
+        let routing_key = bind.routing_key.clone();
+        let arguments = bind.arguments.clone();
         Ok((kind, Binding { destination, routing_key, arguments }))
     }
 

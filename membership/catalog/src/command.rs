@@ -132,7 +132,9 @@ impl Bind {
     /// Binds a queue to an exchange, without arguments.
     #[must_use]
     pub fn queue(vhost: &str, exchange: &str, queue: &str, routing_key: &str, owner: Owner) -> Self {
-        let (vhost, exchange, routing_key) = (vhost.to_owned(), exchange.to_owned(), routing_key.to_owned());
+        let vhost = vhost.to_owned();
+        let exchange = exchange.to_owned();
+        let routing_key = routing_key.to_owned();
         let destination = DestinationName::Queue(queue.to_owned());
         Self { vhost, exchange, destination, routing_key, arguments: Arguments::new(), owner }
     }

@@ -88,7 +88,8 @@ impl<'a> RoutingGraph<'a> {
 
     /// All queues that are reachable from an exchange.
     fn reachable_queues(&self, exchange: &str) -> BTreeSet<QueueId> {
-        let (mut queues, mut visited) = (BTreeSet::new(), BTreeSet::new());
+        let mut queues = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         let mut stack = vec![exchange];
         while let Some(name) = stack.pop() {
             let Some(exchange) = self.vhost.exchanges.get(name).filter(|_| visited.insert(name)) else { continue };

@@ -163,7 +163,8 @@ impl State {
         }
         let (in_sync, all) = self.in_sync(group, &node.process);
         let trails = settings.max_lag.is_some() && self.in_sync_or_trailing(group, &node.process) == (all, all);
-        let (name, electable) = (&node.name, Electable::from([(to, node.process)]));
+        let name = &node.name;
+        let electable = Electable::from([(to, node.process)]);
         if self.primaries.get(group) == Some(&to) && self.moving.contains_key(group) {
             self.set_moving(group, None, changes);
             return Ok(Outcome::Done);

@@ -125,7 +125,9 @@ impl State {
     #[must_use]
     pub fn restart(&self, id: QueueId, preferred: Option<NodeId>, live: &BTreeSet<Process>) -> Option<Command> {
         let queue = self.queue(id)?;
-        let (leader, epoch, version) = (queue.assignment.leader?, queue.assignment.epoch, queue.assignment.version);
+        let leader = queue.assignment.leader?;
+        let epoch = queue.assignment.epoch;
+        let version = queue.assignment.version;
         let is_possible =
             |to: &NodeId| queue.plan.group.is_none() && self.handover_candidates(queue, live).any(|node| node == *to);
         let next = preferred.filter(is_possible).or_else(|| self.successor(queue, live));
@@ -141,7 +143,8 @@ impl State {
     pub fn led_of(&self, node: NodeId, live: &BTreeSet<Process>) -> Led {
         let mut of = Led::default();
         let Some(known) = self.nodes.get(&node) else { return of };
-        let (process, stopping) = (known.process, known.stopping);
+        let process = known.process;
+        let stopping = known.stopping;
         for queue in self.index.led.get(&process).into_iter().flatten().filter_map(|id| self.queue(*id)) {
             if self.handover_candidates(queue, live).next().is_some() {
                 of.movable += 1;

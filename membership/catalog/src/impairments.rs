@@ -182,7 +182,8 @@ impl State {
                 && primary.is_none_or(|primary| *primary == process.node)
         };
         let live: Vec<Process> = live.iter().copied().filter(can_lead).collect();
-        let (epoch, version) = (assignment.epoch, assignment.version);
+        let epoch = assignment.epoch;
+        let version = assignment.version;
         // A successor that could confirm alone first waits for its predecessor, which gives other mirrors time to rejoin.
         let keeps_spare = assignment.isr.len() > 2 || assignment.min_in_sync > 1;
         (!live.is_empty()).then(|| match keeps_spare && self.supports(Capability::Depositions) {
@@ -194,7 +195,8 @@ impl State {
     /// The commands that take queues away from impaired leaders, at most `limit` per leader at a time. A slow leader hands
     /// over. One that is cut off could not, so it is deposed. It keeps the queues that no other node can lead.
     pub(super) fn relieve_leaders(&self, live: &BTreeSet<Process>, limit: usize) -> Vec<Command> {
-        let (mut commands, mut moves) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut moves = Vec::new();
         for (leader, impairment) in self.impairments().iter().filter(|(process, _)| live.contains(process)) {
             let led = self.index.led.get(leader).into_iter().flatten().filter_map(|id| Some((*id, self.queue(*id)?)));
             let is_better = |queue: &Queue, to| {

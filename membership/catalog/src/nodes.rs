@@ -128,7 +128,8 @@ impl State {
             || self.balancing.decommissions().contains_key(&process.node);
         // A node that is new or has changed its zone affects the placement of queues.
         let moves = known.is_none_or(|known| known.addresses.zone != node.addresses.zone);
-        let (joins, before) = (known.is_none(), known.map(|known| known.process));
+        let joins = known.is_none();
+        let before = known.map(|known| known.process);
         let process = *process;
         node.drained = drained;
         self.nodes.insert(process.node, node);
@@ -241,7 +242,8 @@ impl State {
         let Some(known) = self.nodes.get(&node) else {
             return Err(Refusal::Node("no such node".into()));
         };
-        let (name, process) = (known.name.clone(), known.process);
+        let name = known.name.clone();
+        let process = known.process;
         if live.contains(&process) {
             return Err(Refusal::Node(format!("node '{name}' is running: stop it before deleting it")));
         }

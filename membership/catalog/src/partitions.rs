@@ -314,7 +314,8 @@ impl State {
         let held: Vec<u16> = (0..count).filter(|partition| partitions.holds_groups(*partition)).collect();
         partitions.clear.insert(queue.partition());
         if partitions.clear.len() == usize::from(count) {
-            (partitions.settled, partitions.clear) = (count, BTreeSet::new());
+            partitions.settled = count;
+            partitions.clear = BTreeSet::new();
         }
         let released = held.into_iter().filter(|partition| !partitions.holds_groups(*partition));
         changes.extend(

@@ -54,7 +54,8 @@ impl State {
         let pauses: Option<Vec<Pause>> = others.map(|(_, _, queue)| self.pause(queue)).collect();
         let queue = self.queue(new).filter(|queue| self.pause(queue).is_none());
         if let Some((pause, queue)) = pauses.and_then(|mut pauses| pauses.pop()).zip(queue) {
-            let (key, value) = (key(vhost, &queue.name), serde_json::to_string(&pause).unwrap_or_default());
+            let key = key(vhost, &queue.name);
+            let value = serde_json::to_string(&pause).unwrap_or_default();
             // It fails only for a queue that does not exist.
             let _ = self.set_parameter(&key, &value, changes);
         }

@@ -315,7 +315,8 @@ mod tests {
         assert_eq!(ids(&place(&three, &nodes, NodeId(1), 0)), [1, 3, 4]);
         let mut nodes = zoned(["x", "x", "y", "y"]);
         assert_eq!(ids(&place(&three, &nodes, NodeId(1), 0)), [1, 3, 2]);
-        (nodes[2].live, nodes[3].live) = (false, false);
+        nodes[2].live = false;
+        nodes[3].live = false;
         assert_eq!(ids(&place(&two, &nodes, NodeId(1), 0)), [1, 2]);
         assert_eq!(ids(&place(&two, &zoned(["x", "", "", "x"]), NodeId(1), 0)), [1, 2]);
     }

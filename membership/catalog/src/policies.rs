@@ -228,7 +228,8 @@ impl State {
 
     /// The plan that a queue would have with this group size in effect, and without assigned nodes.
     pub(super) fn unassigned_plan(&self, queue: &Queue, size: Option<u32>) -> Plan {
-        let (name, is_exclusive) = ((queue.vhost.as_str(), queue.name.as_str()), queue.exclusive.is_some());
+        let name = (queue.vhost.as_str(), queue.name.as_str());
+        let is_exclusive = queue.exclusive.is_some();
         let plan = plan(&self.policies, self.version, name, queue.durable, is_exclusive, &queue.arguments, size);
         self.with_rules(plan, &self.policies, name, &queue.arguments)
     }
@@ -523,7 +524,8 @@ fn plan(
     if let Some(after) = streams::unclean_after(arguments).filter(|_| Capability::QuorumOverrides.is_in(version))
         && policy().into_iter().chain(policies.operators(vhost, name, kind)).all(|policy| policy.mode.is_none())
     {
-        (plan.unclean_after, plan.unclean_after_stop) = (Some(after), Some(after));
+        plan.unclean_after = Some(after);
+        plan.unclean_after_stop = Some(after);
     }
     match arguments::client_local(arguments) {
         Some(true) if !matches!(plan.leaders, Leaders::First | Leaders::Primary) => {

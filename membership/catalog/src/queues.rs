@@ -222,7 +222,8 @@ impl Index {
     /// Updates the index after a queue was changed. Only the entries that differ are touched, because an election
     /// changes many queues but moves few.
     pub(super) fn amend(&mut self, id: QueueId, before: &IndexedFields, queue: &Queue) {
-        let (was, is) = (&before.assignment, &queue.assignment);
+        let was = &before.assignment;
+        let is = &queue.assignment;
         if was.replicas != is.replicas {
             was.replicas.iter().for_each(|node| remove_from(&mut self.hosted, node, id));
             is.replicas.iter().for_each(|node| add_to(&mut self.hosted, *node, id));

@@ -27,7 +27,8 @@ fn next_step(state: &State, id: QueueId, queue: &Queue, live: &BTreeSet<Process>
     if !is_target_in_sync(queue) {
         return None;
     }
-    let (epoch, version) = (assignment.epoch, assignment.version);
+    let epoch = assignment.epoch;
+    let version = assignment.version;
     let mut mirrors = queue.leaving().filter(|node| *node != leader.node);
     if let Some(node) = mirrors.find(|node| can_retire(state, id, queue, *node)) {
         return Some(Command::Retire { queue: id, epoch, version, node });

@@ -73,7 +73,8 @@ impl State {
             .update_assignment(queue, &mut assignment);
         synchronization::update_assignment(queue, &mut assignment, &self.nodes);
         // A planned handover is valid in one epoch only, and its target must be in sync (§6.5).
-        let (epoch, isr) = (assignment.epoch, &assignment.isr);
+        let epoch = assignment.epoch;
+        let isr = &assignment.isr;
         let is_valid = |to: &NodeId| epoch == current && isr.iter().any(|member| member.node == *to);
         queue.handover = queue.handover.filter(is_valid);
         // A member that drops its copy and gets a new one is no longer a witness. Neither is a member that has lost
@@ -189,7 +190,8 @@ impl State {
         let in_epoch = |(id, epoch): &&(QueueId, Epoch)| self.queue(*id).is_some_and(|q| q.assignment.epoch == *epoch);
         due.extend(listed.iter().filter(in_epoch).map(|(id, _)| *id));
 
-        let (mut led, mut down) = (0, 0);
+        let mut led = 0;
+        let mut down = 0;
         for id in &due {
             match self.elect_one(*id, &electable, &gone, false, changes) {
                 Some(_) => led += 1,

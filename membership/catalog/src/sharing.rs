@@ -15,7 +15,9 @@ impl State {
     pub(super) fn share(&mut self, id: QueueId) {
         let mut queues = self.queues.range_mut(..=id).rev().map(|(_, queue)| queue);
         let Some(queue) = queues.next() else { return };
-        let (mut plan, mut arguments, mut assignment) = (false, false, false);
+        let mut plan = false;
+        let mut arguments = false;
+        let mut assignment = false;
         for other in queues.take(NEIGHBOURS) {
             plan = plan || share(&mut queue.plan, &other.plan);
             arguments = arguments || share(&mut queue.arguments, &other.arguments);

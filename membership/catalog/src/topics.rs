@@ -217,7 +217,8 @@ impl State {
             let is_topic = |(id, queue): &(QueueId, &Queue)| queue.is_stream() && self.super_stream_of(*id).is_none();
             return stream.filter(is_topic).into_iter().map(Some).collect();
         }
-        let (mut missing, mut partitions) = (self.missing_orders(vhost, name).into_iter().peekable(), Vec::new());
+        let mut missing = self.missing_orders(vhost, name).into_iter().peekable();
+        let mut partitions = Vec::new();
         for (order, id, queue) in bound {
             while let Some(earlier) = missing.next_if(|missing| *missing <= order) {
                 partitions.extend((earlier < order).then_some(None));
@@ -373,7 +374,8 @@ impl State {
         replicas: &[Vec<NodeId>],
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let (last_queue, reported) = (self.last_queue, changes.len());
+        let last_queue = self.last_queue;
+        let reported = changes.len();
         let mut created = Vec::new();
         for (nth, declare) in streams.enumerate() {
             let outcome = match replicas.get(nth) {

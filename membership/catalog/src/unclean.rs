@@ -276,7 +276,8 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Outcome {
         let electable = self.electable(live, &[]);
-        let (mut led, mut down) = (0, 0);
+        let mut led = 0;
+        let mut down = 0;
         for (id, epoch, last_resort) in queues {
             let Some(queue) = self.queue(*id) else { continue };
             let old = &queue.assignment;
@@ -324,7 +325,8 @@ impl State {
                 assignment.trailing.clear();
                 // The replica was elected despite its damage, so the damage no longer matters (§5.7).
                 assignment.damaged.remove(&leader);
-                let (epoch, node) = (assignment.epoch, leader.node);
+                let epoch = assignment.epoch;
+                let node = leader.node;
                 let LogEnd { kept, next, .. } = end;
                 queue.remember_takeover();
                 queue.takeover = Some(Takeover { epoch, node, former, kept, next, at_most, time });

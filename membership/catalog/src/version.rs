@@ -163,7 +163,9 @@ impl State {
         self.version = version;
         for (id, QueueSinceOne { earlier_takeovers, forced, witnesses }) in queues {
             if let Some(queue) = self.queues.get_mut(&id) {
-                (queue.earlier_takeovers, queue.forced, queue.witnesses) = (earlier_takeovers, forced, witnesses);
+                queue.earlier_takeovers = earlier_takeovers;
+                queue.forced = forced;
+                queue.witnesses = witnesses;
             }
         }
         self

@@ -62,7 +62,8 @@ impl State {
         if verdict == Verdict::Agreed(used)
             && (is_first || poll.may_go_back || used < poll.settled || agree(used, poll.settled))
         {
-            (self.settled, self.differs_since) = (Some(used), None);
+            self.settled = Some(used);
+            self.differs_since = None;
         } else {
             self.differs_since.get_or_insert_with(Instant::now);
         }

@@ -73,7 +73,8 @@ fn a_dead_leader_is_replaced_when_its_raft_lease_expires() {
 #[test]
 fn a_crashed_leader_is_replaced_immediately() {
     let mut world = World::new();
-    (world.live, world.has_crashed) = (vec![ME, OTHER], true);
+    world.live = vec![ME, OTHER];
+    world.has_crashed = true;
     assert_eq!(world.campaigns_at(world.last_contact + 5, 60_000), Some(world.last_contact + 5));
 }
 
@@ -134,7 +135,9 @@ fn elections_repeat_with_backoff_until_there_is_a_leader() {
     let seen = time + 100;
     assert!(world.campaigns_at(seen, seen + 60_000).unwrap() >= seen + 1_000);
     // When the next leader dies, the backoff has been reset.
-    (world.leader, world.term, world.last_contact) = (Some(OTHER), world.term + 1, 100_000);
+    world.leader = Some(OTHER);
+    world.term = world.term + 1;
+    world.last_contact = 100_000;
     world.live = vec![ME, OTHER];
     world.poll(100_000);
     world.live = vec![ME];
@@ -188,7 +191,8 @@ struct Voter {
 /// The milliseconds until one of three nodes is elected. All have just started, with the given votes and log lengths.
 /// Nodes that are `alone` have no gossip from the others yet.
 fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u64) -> Option<u64> {
-    let (began, timing) = (Instant::now(), Timing::default());
+    let began = Instant::now();
+    let timing = Timing::default();
     let all = [LEADER, ME, OTHER];
     let mut voters: Vec<Voter> = (0..3)
         .map(|i| Voter {
@@ -234,7 +238,8 @@ fn elected(votes: [(u64, NodeId); 3], logs: [u64; 3], alone: [bool; 3], limit: u
             if granted {
                 asked.vote = vote;
             }
-            let (theirs, longer) = (asked.vote, asked.log > log);
+            let theirs = asked.vote;
+            let longer = asked.log > log;
             let asker = &mut voters[me];
             asker.log_is_behind |= longer;
             if granted && asker.vote == vote {

@@ -98,7 +98,9 @@ mod tests {
 
     #[test]
     fn a_message_is_split_only_for_a_peer_that_can_join_it() {
-        let (mut ours, mut theirs, large) = (Parts::default(), Parts::default(), message(60_000));
+        let mut ours = Parts::default();
+        let mut theirs = Parts::default();
+        let large = message(60_000);
         assert_eq!(ours.split(PEER, &large), std::slice::from_ref(&large));
         assert_eq!(ours.join(PEER, theirs.split(PEER, &message(9)).remove(0)), Some(message(9)));
         let parts = ours.split(PEER, &large);
@@ -111,9 +113,11 @@ mod tests {
 
     #[test]
     fn parts_of_different_messages_are_never_mixed() {
-        let (mut ours, mut theirs) = (Parts::default(), Parts::default());
+        let mut ours = Parts::default();
+        let mut theirs = Parts::default();
         ours.peer(PEER);
-        let (mut first, second) = (ours.split(PEER, &message(2_000)), ours.split(PEER, &[7; 2_000]));
+        let mut first = ours.split(PEER, &message(2_000));
+        let second = ours.split(PEER, &[7; 2_000]);
         assert_eq!(theirs.join(PEER, first.remove(0)), None);
         let joined: Vec<_> = second.into_iter().rev().filter_map(|part| theirs.join(PEER, part)).collect();
         assert_eq!(joined, [[7; 2_000]]);

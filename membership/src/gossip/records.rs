@@ -35,7 +35,8 @@ mod tests {
     fn a_changed_record_is_parsed_again_and_a_removed_one_is_forgotten() {
         let rest = r#""name":"a","node":1,"incarnation":1,"boot":1,"version":"","catalog":"127.0.0.1:1",
             "peer":"127.0.0.1:2","amqp":"","http":"","leaving":false"#;
-        let (mut records, mut state) = (Records::default(), NodeState::for_test());
+        let mut records = Records::default();
+        let mut state = NodeState::for_test();
         for (cluster, expected) in [("1", vec![1]), ("1", vec![1]), ("malformed", vec![]), ("2", vec![2])] {
             state.set(RECORD, format!(r#"{{"cluster":{cluster},{rest}}}"#));
             let states = BTreeMap::from([(state.chitchat_id().clone(), state.clone())]);

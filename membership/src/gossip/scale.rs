@@ -18,7 +18,8 @@ fn address(node: u64) -> SocketAddr {
 }
 
 async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
-    let (name, at) = (format!("node-{node}"), address(node));
+    let name = format!("node-{node}");
+    let at = address(node);
     let config = MembershipConfig {
         node_name: name.clone(),
         cluster_name: "scale".to_owned(),
@@ -128,8 +129,8 @@ async fn simulate(count: usize) {
         assert!(simulation.nodes.iter().all(|gossip| gossip.roster.borrow().len() == count), "a false suspicion");
     }
     let after = transport.statistics();
-    let (bytes, messages) =
-        (after.num_bytes_total - before.num_bytes_total, after.num_messages_total - before.num_messages_total);
+    let bytes = after.num_bytes_total - before.num_bytes_total;
+    let messages = after.num_messages_total - before.num_messages_total;
     let node_seconds = count as f64 * Timing::default().gossip.as_secs_f64() * SAMPLE_ROUNDS as f64;
     println!(
         "each node sends {:.0} messages and {:.0} kB per second; the mean message has {} B",

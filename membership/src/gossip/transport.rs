@@ -254,8 +254,10 @@ mod tests {
             trust: Trust::everybody(),
             exchanges: Arc::default(),
         };
-        let (mut one, mut other) = (transport().open(any).await.unwrap(), transport().open(any).await.unwrap());
-        let (to, plain) = (other.local_addr().unwrap(), |message| ChitchatEnvelope { version: PLAIN, message });
+        let mut one = transport().open(any).await.unwrap();
+        let mut other = transport().open(any).await.unwrap();
+        let to = other.local_addr().unwrap();
+        let plain = |message| ChitchatEnvelope { version: PLAIN, message };
         other.send(one.local_addr().unwrap(), bad_cluster()).await.unwrap();
         one.recv().await.unwrap();
         one.send(to, plain(ChitchatMessage::Ack { delta: Default::default() })).await.unwrap();
@@ -268,7 +270,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_backlog_is_noted_only_if_the_socket_is_never_empty() {
-        let (any, exchanges) = (SocketAddr::from(([127, 0, 0, 1], 0)), Arc::<Exchanges>::default());
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let exchanges = Arc::<Exchanges>::default();
         let transport = |exchanges| Sealed {
             socket: std::net::UdpSocket::bind(any).unwrap(),
             trust: Trust::everybody(),
@@ -304,7 +307,8 @@ mod tests {
             };
             let mut one = transport().open(any).await.unwrap();
             let mut other = transport().open(any).await.unwrap();
-            let (at_one, at_other) = (one.local_addr().unwrap(), other.local_addr().unwrap());
+            let at_one = one.local_addr().unwrap();
+            let at_other = other.local_addr().unwrap();
             let answers = tokio::spawn(async move {
                 for _ in 0..2 {
                     let received = other.recv().await.unwrap();

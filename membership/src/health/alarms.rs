@@ -13,12 +13,14 @@ use crate::core::Core;
 impl Core {
     /// The alarms that follow from the health of the nodes, each with its node.
     pub(crate) fn health_alarms(&self) -> Vec<(NodeId, String)> {
-        let (latest, sees_majority) = (self.health.latest(), self.sees_majority());
+        let latest = self.health.latest();
+        let sees_majority = self.sees_majority();
         let state = self.catalog.state();
         let found = latest.assessment.findings.iter().map(|finding| (finding.node, describe(finding, &state)));
         let unheard = latest.unheard().map(|peer| {
-            let (own, theirs, port) =
-                (state.name_of(self.node()), state.name_of(peer), ports(peer, Port::Membership, &state));
+            let own = state.name_of(self.node());
+            let theirs = state.name_of(peer);
+            let port = ports(peer, Port::Membership, &state);
             let text = format!("unreachable: {own} receives no gossip from {theirs} on UDP {port}");
             (if sees_majority { peer } else { self.node() }, text)
         });
@@ -26,7 +28,8 @@ impl Core {
         // This node may not have reached the controller's conclusion yet.
         for (process, impairment) in state.impairments().iter().filter(|(_, it)| **it != Impairment::Down) {
             if alarms.iter().all(|(node, _)| *node != process.node) {
-                let (kind, name) = (impairment.name(), state.name_of(process.node));
+                let kind = impairment.name();
+                let name = state.name_of(process.node);
                 alarms.push((
                     process.node,
                     format!("{kind}: {name} gets its roles back when it has been healthy for a while"),
@@ -59,7 +62,8 @@ impl Core {
 
 /// Logs the findings that have appeared, and the end of the last one.
 pub(super) fn log_changes(core: &Core, before: &Observation, now: &Observation) {
-    let (before, now) = (&before.assessment.findings, &now.assessment.findings);
+    let before = &before.assessment.findings;
+    let now = &now.assessment.findings;
     let is_like = |one: &Finding, other: &Finding| {
         one.node == other.node && discriminant(&one.symptom) == discriminant(&other.symptom)
     };

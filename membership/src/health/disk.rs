@@ -16,7 +16,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Probes until membership stops. A disk that fails or is full has no latency; the store deals with it.
 pub(super) async fn probe(core: Arc<Core>) {
-    let (mut file, mut written, mut due) = (None, 0, Instant::now());
+    let mut file = None;
+    let mut written = 0;
+    let mut due = Instant::now();
     loop {
         clock::tick(PERIOD).await;
         let sequence = core.database.rocksdb().latest_sequence_number();
@@ -24,7 +26,8 @@ pub(super) async fn probe(core: Arc<Core>) {
         if is_alone || (std::mem::replace(&mut written, sequence) == sequence && Instant::now() < due) {
             continue;
         }
-        let (database, gauge) = (file.is_none().then(|| core.database.clone()), Arc::clone(&core.health.disk));
+        let database = file.is_none().then(|| core.database.clone());
+        let gauge = Arc::clone(&core.health.disk);
         let measure = move || {
             let probe = file.or_else(|| database?.probe().ok())?;
             let mut run_queue = RunQueue::default();
@@ -39,6 +42,7 @@ pub(super) async fn probe(core: Arc<Core>) {
             *core.health.disk.lock() = Gauge::default();
         }
         let is_slow = latency.is_some_and(|latency| latency > core.config.timing.tolerance);
-        (file, due) = (probe, Instant::now() + if is_slow { Duration::ZERO } else { IDLE_INTERVAL });
+        file = probe;
+        due = Instant::now() + if is_slow { Duration::ZERO } else { IDLE_INTERVAL };
     }
 }

@@ -70,7 +70,8 @@ impl Exchanges {
     /// Takes a sample for these nodes, and forgets all others. Returns the lossy ones with their loss in percent.
     pub(super) fn sample(&self, live: impl Iterator<Item = (NodeId, SocketAddr)>) -> Vec<(NodeId, u8)> {
         let mut peers = self.peers.lock();
-        let (mut before, mut lossy) = (std::mem::take(&mut *peers), Vec::new());
+        let mut before = std::mem::take(&mut *peers);
+        let mut lossy = Vec::new();
         for (node, address) in live {
             let peer = peers.entry(address).or_insert_with(|| before.remove(&address).unwrap_or_default());
             lossy.extend(peer.sample().map(|percent| (node, percent)));
@@ -83,7 +84,8 @@ impl Peer {
     fn sample(&mut self) -> Option<u8> {
         self.samples.push_front(self.counts);
         self.samples.truncate(SECONDS * SAMPLES_PER_SECOND + 1);
-        let (now, first) = (self.counts, *self.samples.back()?);
+        let now = self.counts;
+        let first = *self.samples.back()?;
         let seconds = || self.samples.iter().step_by(SAMPLES_PER_SECOND);
         let lossy_seconds = seconds().zip(seconds().skip(1)).filter(|(end, start)| end.lost_since(**start) > 0).count();
         let lost = now.lost_since(first);
@@ -98,7 +100,8 @@ mod tests {
 
     /// The highest loss that is reported in ten seconds with two exchanges per sample.
     fn reported(is_answered: impl Fn(u64) -> bool) -> Option<u8> {
-        let (exchanges, address) = (Exchanges::default(), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let exchanges = Exchanges::default();
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let mut highest = None;
         for number in 0..100 {
             if number % 2 == 0 {

@@ -119,7 +119,8 @@ impl Core {
     /// Notes whether this node reaches a majority of the live nodes. A link alone does not show that: an idle one, as to a
     /// witness, survives the loss of large packets.
     pub(crate) fn review_links(&self) {
-        let (live, links) = (self.liveness.live_list(), self.links.lock().clone().unwrap_or_default());
+        let live = self.liveness.live_list();
+        let links = self.links.lock().clone().unwrap_or_default();
         let paths = self.own_report().paths;
         let is_broken = |node: &NodeId| matches!(paths.get(node), Some(Path::Silent | Path::DropsLargePackets));
         let is_reached = |node: &NodeId| *node == self.node() || (links.contains(node) && !is_broken(node));
@@ -142,7 +143,8 @@ impl Core {
 
     /// See [`crate::Membership::may_serve_elsewhere`].
     pub(crate) fn may_serve_elsewhere(&self) -> bool {
-        let (latest, voters) = (self.health.latest(), self.voters());
+        let latest = self.health.latest();
+        let voters = self.voters();
         let may_serve = |node: &&NodeId| match latest.reports.iter().find(|(process, _)| process.node == **node) {
             Some((_, report)) => report.lease_gap == 0,
             None => latest.presence(**node) != Presence::Closed,
@@ -156,7 +158,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     let Some(gossip) = core.gossip() else { return };
     warren_tasks::spawn("disk-probe", disk::probe(core.clone()));
     warren_tasks::spawn("path-probes", paths::probe_all(core.clone()));
-    let (mut monitor, mut published) = (Monitor::default(), Report::default());
+    let mut monitor = Monitor::default();
+    let mut published = Report::default();
     let mut run_queue = RunQueue::default();
     let mut scheduling_window = SchedulingWindow::default();
     let mut staleness = Staleness::default();
@@ -166,7 +169,8 @@ pub(crate) async fn run(core: Arc<Core>) {
         let scheduling = scheduling_window.sample(run_queue.take_wait().max(due.elapsed()));
         // Set now, so that a pause during the observation makes the next one late.
         due = clock::tick(PERIOD).deadline();
-        let (own, before) = (measure(&core, gossip, scheduling), core.health.latest());
+        let own = measure(&core, gossip, scheduling);
+        let before = core.health.latest();
         if is_news(&own, &published) {
             gossip.set_report(&own).await;
             published.clone_from(&own);

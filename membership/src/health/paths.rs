@@ -50,7 +50,8 @@ impl Paths {
 
 /// Keeps one task for each other registered node.
 pub(super) async fn probe_all(core: Arc<Core>) {
-    let (mut peers, mut tasks) = (core.liveness.links(), BTreeMap::<NodeId, AbortHandle>::new());
+    let mut peers = core.liveness.links();
+    let mut tasks = BTreeMap::<NodeId, AbortHandle>::new();
     loop {
         let nodes: Vec<NodeId> = peers.borrow_and_update().iter().map(|(node, _)| *node).collect();
         for (node, task) in tasks.extract_if(.., |node, _| !nodes.contains(node)) {

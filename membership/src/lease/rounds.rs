@@ -67,7 +67,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_shares_only_a_round_that_begins_after_it() {
-        let (rounds, begun) = (&Rounds::default(), &Cell::new(0));
+        let rounds = &Rounds::default();
+        let begun = &Cell::new(0);
         let request = |arrival| async move {
             sleep(Duration::from_millis(arrival)).await;
             let confirm = async {

@@ -14,7 +14,8 @@ const KEY: &[u8] = b"admitted";
 
 /// Stores the index. It reaches the disk with the cluster's ID, which must be stored next.
 pub(crate) fn store(database: &Database, cluster: ClusterId, index: u64) -> Result<(), StorageError> {
-    let (db, value) = (database.rocksdb(), encode(&(cluster.0, index))?);
+    let db = database.rocksdb();
+    let value = encode(&(cluster.0, index))?;
     db.put_cf(family(db, STATE)?, KEY, value).map_err(|error| StorageIOError::write(AnyError::new(&error)).into())
 }
 

@@ -37,7 +37,8 @@ mod tests {
 
     /// The times of the first heartbeats, if a round starts at each multiple of `round_period`. All are milliseconds.
     async fn heartbeats(round_period: Option<u64>) -> Vec<u64> {
-        let (start, mut times) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut times = Vec::new();
         let now = || crate::clock::micros(start.elapsed()) / 1_000;
         let last_round = || round_period.map(|period| start + Duration::from_millis(now() / period * period));
         for _ in 0..4 {

@@ -40,7 +40,8 @@ impl History {
     pub(crate) fn stored(database: &Arc<Database>) -> Result<Self, StorageError> {
         let snapshot = Snapshots::open(database.clone())?.last()?;
         let unpacked = snapshot.map(|(meta, data)| unpack(&meta, &data)).transpose()?;
-        let (mut history, log) = (unpacked.map(|(_, history)| history).unwrap_or_default(), Log::new(database.clone()));
+        let mut history = unpacked.map(|(_, history)| history).unwrap_or_default();
+        let log = Log::new(database.clone());
         let end = log.stored_committed()?.map_or(0, |id| id.index + 1);
         log.entries(history.known().end, end, usize::MAX)?.iter().for_each(|entry| history.apply(entry));
         Ok(history)
@@ -110,7 +111,8 @@ mod tests {
     fn extend(mut history: History, entries: &[(u64, Option<u64>)]) -> History {
         for (term, nonce) in entries {
             let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(2) };
-            let (name, addresses) = (String::new(), Default::default());
+            let name = String::new();
+            let addresses = Default::default();
             let register = nonce.map(|nonce| Command::Register {
                 name,
                 process,
@@ -141,7 +143,8 @@ mod tests {
     #[test]
     fn forgotten_marks_are_no_contradiction() {
         let terms: Vec<_> = (1..MAX_MARKS as u64 + 100).map(|term| (term, None)).collect();
-        let (short, long) = (extend(History::default(), &terms[..200]), extend(History::default(), &terms));
+        let short = extend(History::default(), &terms[..200]);
+        let long = extend(History::default(), &terms);
         assert_eq!(long.marks.len(), MAX_MARKS);
         assert!(!short.contradicts(&long) && extend(short, &[(200, None)]).contradicts(&long));
     }

@@ -11,7 +11,8 @@ const KEY: &[u8] = b"time";
 
 /// Stores the time, in milliseconds since 1970, without an fsync.
 pub(crate) fn store(database: &Database, time: u64) -> Result<(), StorageError> {
-    let (db, value) = (database.rocksdb(), encode(&time)?);
+    let db = database.rocksdb();
+    let value = encode(&time)?;
     db.put_cf(family(db, STATE)?, KEY, value).map_err(|error| StorageIOError::write(AnyError::new(&error)).into())
 }
 

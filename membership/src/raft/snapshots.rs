@@ -47,7 +47,8 @@ impl Snapshots {
     /// The last snapshot. Both rows are read from one RocksDB snapshot, because a save may run concurrently.
     pub(crate) fn last(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, StorageError> {
         let db = self.database.rocksdb();
-        let (column, view) = (family(db, STATE)?, db.snapshot());
+        let column = family(db, STATE)?;
+        let view = db.snapshot();
         let read =
             |key| view.get_cf(column, key).map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)));
         match (read(META)?, read(DATA)?) {

@@ -15,7 +15,8 @@ const MAX_STARTS: usize = 8;
 
 /// Stores the watermarks without an fsync.
 pub(crate) fn store(database: &Database, watermarks: &Watermarks) -> Result<(), StorageError> {
-    let (db, value) = (database.rocksdb(), encode(watermarks)?);
+    let db = database.rocksdb();
+    let value = encode(watermarks)?;
     db.put_cf(family(db, STATE)?, KEY, value).map_err(|error| StorageIOError::write(AnyError::new(&error)).into())
 }
 
@@ -28,7 +29,8 @@ pub(crate) fn load(database: &Database) -> Result<Watermarks, StorageError> {
 
 /// Adds a start durably, and returns all starts since the last registration.
 pub(crate) fn add_start(database: &Database, start: Start) -> Result<Vec<Start>, StorageError> {
-    let (db, column) = (database.rocksdb(), family(database.rocksdb(), STATE)?);
+    let db = database.rocksdb();
+    let column = family(database.rocksdb(), STATE)?;
     let stored = db.get_cf(column, STARTS).map_err(|error| StorageIOError::read(AnyError::new(&error)))?;
     let mut starts: Vec<Start> = stored.map(|value| decode(&value)).transpose()?.unwrap_or_default();
     starts.truncate(MAX_STARTS - 1);

@@ -18,7 +18,8 @@ async fn concurrent_declares_share_entries() {
     let begun = Instant::now();
     let declares: Vec<_> = (0..DECLARES)
         .map(|number| {
-            let (membership, command) = (node.membership().clone(), node.declare(&format!("q{number}")));
+            let membership = node.membership().clone();
+            let command = node.declare(&format!("q{number}"));
             tokio::spawn(async move { membership.propose(command).await })
         })
         .collect();

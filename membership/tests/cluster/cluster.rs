@@ -95,13 +95,16 @@ pub(crate) struct Node {
 
 impl Node {
     fn new(name: &str, cluster_name: &str, seeds: Vec<String>) -> Self {
-        let (name, cluster_name, dir) = (name.to_owned(), cluster_name.to_owned(), tempfile::tempdir().unwrap());
+        let name = name.to_owned();
+        let cluster_name = cluster_name.to_owned();
+        let dir = tempfile::tempdir().unwrap();
         Self { name, cluster_name, seeds, observer: Arc::default(), dir, membership: None, database: None }
     }
 
     fn open(&mut self, expected_size: usize, timing: Timing) {
         let database = warren_store::open(self.dir.path(), &Options::new(self.name.clone())).unwrap();
-        let (cluster_name, seeds) = (self.cluster_name.clone(), self.seeds.clone());
+        let cluster_name = self.cluster_name.clone();
+        let seeds = self.seeds.clone();
         let config = MembershipConfig { cluster_name, seeds, expected_size, timing, ..config(&self.name) };
         self.observer = Arc::default();
         self.membership = Some(Membership::open(config, database.clone()).unwrap());
@@ -264,7 +267,8 @@ impl Cluster {
             .nodes
             .iter()
             .map(|node| {
-                let (membership, observer) = (node.membership().clone(), node.observer.clone());
+                let membership = node.membership().clone();
+                let observer = node.observer.clone();
                 tokio::spawn(async move { membership.join(observer, Vec::new()).await })
             })
             .collect();
@@ -301,7 +305,8 @@ impl Cluster {
     /// Restarts a stopped node at another address.
     pub(crate) async fn restart(&mut self, index: usize) -> Result<(), MembershipError> {
         let mut seeds = self.addresses();
-        let (size, timing) = (self.size, self.timing);
+        let size = self.size;
+        let timing = self.timing;
         let node = &mut self.nodes[index];
         if seeds.is_empty() {
             seeds.clone_from(&node.seeds);
@@ -324,7 +329,8 @@ impl Cluster {
     pub(crate) async fn begin_restart(&mut self, count: usize) {
         self.reopen(count).await;
         for node in self.running() {
-            let (membership, observer) = (node.membership().clone(), node.observer.clone());
+            let membership = node.membership().clone();
+            let observer = node.observer.clone();
             tokio::spawn(async move { membership.join(observer, Vec::new()).await });
         }
     }

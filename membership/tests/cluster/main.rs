@@ -76,7 +76,8 @@ async fn a_probe_returns_the_node_name_and_clock() {
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_values_do_not_block_gossip() {
     let cluster = Cluster::of(2).await;
-    let (one, other) = (cluster.nodes[0].membership(), cluster.nodes[1].membership());
+    let one = cluster.nodes[0].membership();
+    let other = cluster.nodes[1].membership();
     one.set_alarms((0..100).map(|number| format!("alarm-{number}: {}", "x".repeat(10_000))).collect());
     let users = (0..5_000).map(|number| (format!("user-{number}"), (1, 2))).collect();
     one.set_usage(Usage { users, ..Usage::default() });
@@ -391,7 +392,8 @@ async fn a_change_waits_for_lease_holders() {
 async fn a_node_rejoins_while_another_applies_nothing() {
     let mut cluster = Cluster::with(3, Timing { lease: Duration::from_millis(1_800), ..Timing::default() }).await;
     let raft_leader = cluster.raft_leader().await;
-    let (restarted, slow) = ((raft_leader + 1) % 3, cluster.nodes[(raft_leader + 2) % 3].observer.clone());
+    let restarted = (raft_leader + 1) % 3;
+    let slow = cluster.nodes[(raft_leader + 2) % 3].observer.clone();
     cluster.nodes[restarted].kill();
     let _gate = slow.close();
     cluster.restart(restarted).await.unwrap();

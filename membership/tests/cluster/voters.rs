@@ -23,7 +23,8 @@ fn log(node: &Node) -> Vec<Entry> {
 }
 
 fn append(node: &Node, entry: &Entry) {
-    let (rocksdb, key) = (node.database().rocksdb(), entry.log_id.index.to_be_bytes());
+    let rocksdb = node.database().rocksdb();
+    let key = entry.log_id.index.to_be_bytes();
     rocksdb.put_cf(rocksdb.cf_handle("raft-log").unwrap(), key, postcard::to_stdvec(entry).unwrap()).unwrap();
 }
 

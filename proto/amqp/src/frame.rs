@@ -217,7 +217,8 @@ impl FrameReader {
     /// Frees the buffer, unless it holds part of a frame.
     pub fn rest(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.reserved) = (BytesMut::new(), 0);
+            self.buffer = BytesMut::new();
+            self.reserved = 0;
         }
     }
 
@@ -265,7 +266,8 @@ impl FrameReader {
         }
         let publish = WholePublish { method: basic::Publish::decode(&mut method).ok()?, properties, body: body.rest() };
         method.finish().ok()?;
-        (self.at, self.largest) = (end, self.largest.max(end - body_at));
+        self.at = end;
+        self.largest = self.largest.max(end - body_at);
         Some((channel, publish))
     }
 
@@ -287,7 +289,8 @@ impl FrameReader {
     fn refill(&mut self) -> Result<(), FrameError> {
         if self.at == self.whole.len() {
             // Released first, so that the buffer can be reused.
-            (self.whole, self.at) = (Bytes::new(), 0);
+            self.whole = Bytes::new();
+            self.at = 0;
             if !self.buffer.is_empty()
                 && let size @ 1.. = self.whole_frames()?
             {

@@ -190,7 +190,8 @@ fn max_body_size(frame_max: u32) -> usize {
 
 #[inline]
 fn frame_head(to: &mut BytesMut, kind: u8, channel: u16, size: usize) {
-    let ([high, low], [a, b, c, d]) = (channel.to_be_bytes(), u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes());
+    let [high, low] = channel.to_be_bytes();
+    let [a, b, c, d] = u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes();
     to.extend_from_slice(&[kind, high, low, a, b, c, d]);
 }
 

@@ -33,7 +33,9 @@ impl ContentHeader {
     #[inline]
     pub(crate) fn read(from: &mut Cursor<'_>) -> Result<Self, WireError> {
         // The weight has no use, and RabbitMQ ignores it as well.
-        let (class, _weight, body_size) = (from.u16()?, from.u16()?, from.u64()?);
+        let class = from.u16()?;
+        let _weight = from.u16()?;
+        let body_size = from.u64()?;
         if from.remaining() < 2 {
             return Err(WireError::Truncated);
         }

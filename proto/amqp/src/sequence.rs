@@ -42,7 +42,9 @@ impl Sequence {
         // Some clients have no other type for bytes than a long string.
         let [b'x' | b'S', 0, 0, 0, 32, bytes @ ..] = value else { return Err(BadSequence) };
         let mut bytes = bytes;
-        let (session, number, floor) = (bytes.get_u128(), bytes.get_u64(), bytes.get_u64());
+        let session = bytes.get_u128();
+        let number = bytes.get_u64();
+        let floor = bytes.get_u64();
         let is_valid = (1..=number).contains(&floor) && number < 1 << 63;
         is_valid.then_some(Some(Self { session, number, floor })).ok_or(BadSequence)
     }
@@ -80,7 +82,8 @@ mod tests {
             let headers = other.map(|other| FieldTable::from([("other", Value::from(other))]));
             let content_type = kind.map(Bytes::from);
             let bare = PropertiesBuilder { content_type, headers, priority: Some(1), ..Default::default() }.encode();
-            let (sequence, scratch) = (Sequence { session, number: floor + 1, floor }, &mut BytesMut::new());
+            let sequence = Sequence { session, number: floor + 1, floor };
+            let scratch = &mut BytesMut::new();
             let earlier = Sequence { number: floor, ..sequence }.write(&bare, scratch);
             let mut numbered = sequence.write(&earlier, scratch);
             prop_assert!(Properties::parse(&numbered).is_ok());

@@ -178,7 +178,8 @@ impl Uri {
             _ => return Err(UriError::Form),
         };
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (rest, query) = (before_fragment(rest), before_fragment(query));
+        let rest = before_fragment(rest);
+        let query = before_fragment(query);
         let (rest, vhost) = match rest.split_once('/') {
             // Strictly, a slash alone names the virtual host with an empty name, but nobody means
             // that.

@@ -104,7 +104,8 @@ impl FrameReader {
     #[inline]
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some(&[a, b, c, d, offset, kind, high, low]) = self.buffer.first_chunk() else { return Ok(None) };
-        let (size, start) = (u32::from_be_bytes([a, b, c, d]), usize::from(offset) * 4);
+        let size = u32::from_be_bytes([a, b, c, d]);
+        let start = usize::from(offset) * 4;
         if size > self.max_frame_size {
             return Err(FrameError::TooLarge { size, max: self.max_frame_size });
         }

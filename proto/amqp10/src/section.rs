@@ -111,7 +111,9 @@ impl<'a> Sections<'a> {
 
     #[inline]
     fn parse_part(message: &'a [u8], only_head: bool) -> Result<Self, DecodeError> {
-        let (mut sections, mut rest, mut previous) = (Self::default(), message, 0);
+        let mut sections = Self::default();
+        let mut rest = message;
+        let mut previous = 0;
         let mut body = None;
         while !rest.is_empty() {
             let start = rest;

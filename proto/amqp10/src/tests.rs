@@ -59,10 +59,12 @@ fn compact_encodings_and_symbolic_descriptors_are_read() {
 
 #[test]
 fn sections_in_another_order_are_sorted_but_not_repeated() {
-    let (first, second, properties) =
-        (&b"\0\x53\x75\xa0\x01a"[..], &b"\0\x53\x75\xa0\x01b"[..], &b"\0\x53\x73\x45"[..]);
+    let first = &b"\0\x53\x75\xa0\x01a"[..];
+    let second = &b"\0\x53\x75\xa0\x01b"[..];
+    let properties = &b"\0\x53\x73\x45"[..];
     let sorted = |parts: &[&[u8]]| {
-        let (message, mut sorted) = (Bytes::from(parts.concat()), Bytes::new());
+        let message = Bytes::from(parts.concat());
+        let mut sorted = Bytes::new();
         Sections::parse_any_order(&message, &mut sorted).ok().map(|(message, _)| message.to_vec())
     };
     assert_eq!(sorted(&[first, properties, second]), Some([properties, first, second].concat()));
@@ -92,8 +94,10 @@ fn nesting_and_empty_elements_are_limited() {
 
 #[test]
 fn sections_are_located_and_must_be_in_order() {
-    let (header, properties) = (&b"\0\x53\x70\xc0\x02\x01\x41"[..], &b"\0\x53\x73\xc0\x03\x01\x53\x07"[..]);
-    let (body, footer) = (&b"\0\x53\x75\xa0\x01a\0\x53\x75\xa0\x01b"[..], &b"\0\x53\x78\xc1\x01\0"[..]);
+    let header = &b"\0\x53\x70\xc0\x02\x01\x41"[..];
+    let properties = &b"\0\x53\x73\xc0\x03\x01\x53\x07"[..];
+    let body = &b"\0\x53\x75\xa0\x01a\0\x53\x75\xa0\x01b"[..];
+    let footer = &b"\0\x53\x78\xc1\x01\0"[..];
     let message = [header, properties, body, footer].concat();
     let sections = Sections::parse(&message).unwrap();
     assert_eq!((sections.bare, sections.body), (&message[header.len()..], body));
@@ -110,7 +114,9 @@ proptest! {
     #[test]
     fn transfers_split_a_message_at_the_frame_size(head in 0..1500usize, rest in 0..50_000usize, max in 512..40_000u32) {
         let message: Bytes = (0..head + rest).map(|at| at as u8).collect();
-        let (mut writer, mut rest, mut head) = (FrameWriter::default(), message.slice(head..), &message[..head]);
+        let mut writer = FrameWriter::default();
+        let mut rest = message.slice(head..);
+        let mut head = &message[..head];
         writer.set_max_frame_size(max);
         let delivery = Outgoing { channel: 1, handle: 2, delivery_id: 3, settled: true };
         let mut before = 0;
@@ -118,7 +124,8 @@ proptest! {
             prop_assert_eq!(writer.len() - before, max as usize);
             before = writer.len();
         }
-        let (frames, mut whole) = (read(writer), BytesMut::new());
+        let frames = read(writer);
+        let mut whole = BytesMut::new();
         for (index, frame) in frames.iter().enumerate() {
             let Body::Transfer(transfer, payload) = frame else { panic!("{frame:?}") };
             prop_assert_eq!((transfer.handle, transfer.delivery_id, transfer.settled), (2, Some(3), true));

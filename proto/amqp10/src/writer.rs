@@ -126,7 +126,8 @@ impl FrameWriter {
     }
 
     fn put_frame(&mut self, kind: u8, channel: u16, body: impl FnOnce(&mut BytesMut)) {
-        let (start, [high, low]) = (self.buffer.tail.len(), channel.to_be_bytes());
+        let start = self.buffer.tail.len();
+        let [high, low] = channel.to_be_bytes();
         self.buffer.tail.extend_from_slice(&[0, 0, 0, 0, 2, kind, high, low]);
         body(&mut self.buffer.tail);
         let size = (self.buffer.tail.len() - start) as u32;

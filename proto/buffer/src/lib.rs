@@ -102,7 +102,8 @@ impl Buf for WriteBuffer {
         while let Some(chunk) = self.chunks.front_mut() {
             let taken = count.min(chunk.len());
             chunk.advance(taken);
-            (count, self.chunked) = (count - taken, self.chunked - taken);
+            count = count - taken;
+            self.chunked = self.chunked - taken;
             if !chunk.is_empty() {
                 return;
             }
@@ -122,7 +123,8 @@ mod tests {
         let payloads = [(1, 3), (2, SHARE_FROM), (3, SHARE_FROM + 1), (4, 0), (5, SHARE_FROM - 1), (6, SHARE_FROM)];
         let payloads = payloads.map(|(byte, length)| Bytes::from(vec![byte; length]));
         for size in [1, 1000, SHARE_FROM, usize::MAX] {
-            let (mut buffer, mut written) = (WriteBuffer::default(), Vec::new());
+            let mut buffer = WriteBuffer::default();
+            let mut written = Vec::new();
             payloads.iter().for_each(|payload| buffer.put(payload));
             let mut slices = [IoSlice::new(&[]); 8];
             assert_eq!((buffer.chunks_vectored(&mut slices), slices[1].as_ptr()), (5, payloads[1].as_ptr()));

@@ -85,7 +85,8 @@ impl Interceptors {
         let mut properties = parsed.to_builder();
         let headers = properties.headers.take().unwrap_or_default();
         let sets = |existing: Existing, name: &str| existing == Existing::Overwrite || headers.get(name).is_none();
-        let (mut added, mut annotations) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut annotations = Vec::new();
         if let Some(existing) = self.timestamp {
             let own = properties.timestamp.filter(|_| existing == Existing::Keep);
             properties.timestamp = own.or(u64::try_from(reception.time / 1000).ok());
@@ -102,7 +103,8 @@ impl Interceptors {
         let kept = headers.iter().filter(|(name, _)| added.iter().all(|(own, _)| name != own));
         let all = kept.chain(added.iter().map(|(name, value)| (Bytes::from(*name), value.clone())));
         properties.headers = Some(all.collect::<FieldTable>());
-        let (after, max_size) = (mark::carry_over(&before, properties.encode()), reception.max_properties_size);
+        let after = mark::carry_over(&before, properties.encode());
+        let max_size = reception.max_properties_size;
         // A view may exceed the limit without the added headers, and such a message is accepted.
         if before.len() <= max_size && after.len() > max_size {
             return Err(TooLarge { part: "properties", size: after.len(), max_size });

@@ -55,7 +55,8 @@ mod tests {
 
     fn key_of(exchange: &'static str, headers: FieldTable, body: &'static str) -> Vec<(Option<Vec<u8>>, bool)> {
         let properties = PropertiesBuilder { headers: Some(headers), ..Default::default() }.encode();
-        let (message, mut seen) = (Message::bare(exchange.into(), "route".into(), properties, body.into()), Vec::new());
+        let message = Message::bare(exchange.into(), "route".into(), properties, body.into());
+        let mut seen = Vec::new();
         assert_eq!(
             keys(&message, &mut |_, key, is_tombstone| seen.push((key.map(<[u8]>::to_vec), is_tombstone))),
             Ok(())

@@ -80,7 +80,8 @@ impl ToProperties {
 }
 
 fn encode<'a>(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Result<Bytes, HeaderError> {
-    let (mut builder, mut table) = (PropertiesBuilder::default(), Vec::new());
+    let mut builder = PropertiesBuilder::default();
+    let mut table = Vec::new();
     for (name, value) in headers {
         let short = |text: &[u8], reason| match text.len() {
             0..=255 => Ok(Bytes::copy_from_slice(text)),
@@ -223,7 +224,8 @@ mod tests {
 
     #[test]
     fn each_message_gets_its_own_headers_although_results_are_reused() {
-        let (mut inbound, mut outbound) = (ToProperties::default(), ToHeaders::default());
+        let mut inbound = ToProperties::default();
+        let mut outbound = ToHeaders::default();
         for (key, sent, received) in [
             ("q", "", "destination:/queue/q\n"),
             ("q", "receipt:1\na:bc\n", "destination:/queue/q\na:bc\n"),

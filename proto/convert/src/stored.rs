@@ -61,7 +61,8 @@ impl StoredPublish {
     /// `None` if the carrier is not a result of [`wrap`], or its message has no valid envelope.
     pub fn of(carrier: impl Incoming, scratch: &mut BytesMut) -> Option<Self> {
         let (exchange, routing_key) = carrier.address();
-        let (address, is_mandatory) = ((exchange.clone(), routing_key.clone()), carrier.is_mandatory());
+        let address = (exchange.clone(), routing_key.clone());
+        let is_mandatory = carrier.is_mandatory();
         let carrier = carrier.into_message(scratch);
         let message = unwrap(&carrier.properties, &carrier.body)?;
         Some(Self { address, is_mandatory, envelope: message.envelope.decode()?, message })

@@ -160,7 +160,8 @@ impl Entries {
             if size > MAX_MESSAGE {
                 return Err(Malformed("a compressed message has more than 128 MiB"));
             }
-            let (mut block, wanted) = (self.buffer.to_vec(), size.max(BLOCK) - self.buffer.len());
+            let mut block = self.buffer.to_vec();
+            let wanted = size.max(BLOCK) - self.buffer.len();
             if reader.by_ref().take(wanted as u64).read_to_end(&mut block).map_err(|_| CORRUPT)? < wanted {
                 self.reader = None;
             }

@@ -130,7 +130,8 @@ impl Compression {
 
 /// Appends a raw block to `out`. Returns false if `out` would exceed the limit.
 fn snappy_block(block: &[u8], limit: usize, out: &mut Vec<u8>) -> io::Result<bool> {
-    let (start, length) = (out.len(), snap::raw::decompress_len(block)?);
+    let start = out.len();
+    let length = snap::raw::decompress_len(block)?;
     if length > limit - start {
         return Ok(false);
     }

@@ -63,8 +63,10 @@ impl Header {
         // The client ID has the old encoding even in flexible versions.
         let mut reader = Reader::new(frame, 0, false);
         let mut read = || {
-            let (key, version) = (Wire::read(&mut reader)?, Wire::read(&mut reader)?);
-            let (correlation_id, client_id) = (Wire::read(&mut reader)?, Option::<String>::read(&mut reader)?);
+            let key = Wire::read(&mut reader)?;
+            let version = Wire::read(&mut reader)?;
+            let correlation_id = Wire::read(&mut reader)?;
+            let client_id = Option::<String>::read(&mut reader)?;
             Ok(Self { key, version, correlation_id, client_id: client_id.unwrap_or_default() })
         };
         let header = read().map_err(|error: DecodeError| error.within("header"))?;

@@ -51,7 +51,8 @@ fn claimed_sizes_are_rejected_before_any_allocation() {
 pub(crate) fn check_random_input<A: Api>() {
     let mut random = SmallRng::seed_from_u64(A::KEY as u64);
     for version in A::VERSIONS {
-        let (flexible, mut decoded) = (version >= A::FIRST_FLEXIBLE, 0);
+        let flexible = version >= A::FIRST_FLEXIBLE;
+        let mut decoded = 0;
         for _ in 0..300 {
             let byte = |_| match random.random_range(0..40) {
                 0 => random.random(),

@@ -126,7 +126,8 @@ impl Reader {
     ) -> Result<(), DecodeError> {
         let count = if self.flexible { self.varint()? } else { 0 };
         for _ in 0..count {
-            let (tag, length) = (self.varint()?, self.varint()?);
+            let tag = self.varint()?;
+            let length = self.varint()?;
             let mut value = Self { bytes: self.take(length as usize)?, ..*self };
             field(tag, &mut value)?;
             self.elements_left = value.elements_left;

@@ -16,7 +16,8 @@ impl dyn Codec {
     /// Gives each bare message its envelope, and moves its origin there. Only the node's own links and
     /// restores may state a position in another queue (`has_positions`).
     pub fn seal(&self, messages: &mut [(u64, Message)], has_positions: bool) {
-        let (mut scratch, mut has_sealed) = (BytesMut::new(), false);
+        let mut scratch = BytesMut::new();
+        let mut has_sealed = false;
         // Publishers tend to repeat their properties.
         let mut last: Option<(Bytes, EncodedEnvelope)> = None;
         for (_, message) in messages.iter_mut().filter(|(_, message)| message.envelope.is_missing()) {

@@ -60,7 +60,8 @@ impl Block {
     /// Encodes the messages; `None` if one of them does not qualify.
     #[must_use]
     pub fn encode<'a>(messages: impl Iterator<Item = &'a Message> + Clone) -> Option<Self> {
-        let (mut block, mut size) = (Self { bytes: Bytes::new(), messages: 0, is_special: false }, 0);
+        let mut block = Self { bytes: Bytes::new(), messages: 0, is_special: false };
+        let mut size = 0;
         for message in messages.clone() {
             block.count(message.envelope.as_bytes())?;
             size += max_size(message);

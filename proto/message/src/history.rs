@@ -69,7 +69,8 @@ impl MessageState {
     /// The bytes are truncated or invalid.
     pub fn decode(from: &mut &[u8]) -> Result<Self, Malformed> {
         let too_large = |_| Malformed("number too large");
-        let (count, present) = (varint::take(from)?.try_into().map_err(too_large)?, varint::take(from)?);
+        let count = varint::take(from)?.try_into().map_err(too_large)?;
+        let present = varint::take(from)?;
         let mut optional = |flag: u64| (present & flag != 0).then(|| varint::take(from)).transpose();
         let paused_until = optional(PAUSED)?;
         let moved_back =

@@ -17,7 +17,8 @@ const INVALID_QOS: Problem = Malformed("the QoS is 3");
 /// The version that the body of a `CONNECT` declares.
 pub(crate) fn connect_version(body: &[u8]) -> Result<Version, Problem> {
     let mut input = Input(body);
-    let (name, level) = (input.binary()?, input.u8()?);
+    let name = input.binary()?;
+    let level = input.u8()?;
     match (name, level & !BRIDGE) {
         (b"MQIsdp", 3) => Ok(Version::V3_1),
         (b"MQTT", 4) => Ok(Version::V3_1_1),
@@ -54,12 +55,14 @@ impl<'a> Decoder<'a> {
             Kind::PubRel => Packet::PubRel(self.ack()?),
             Kind::PubComp => Packet::PubComp(self.ack()?),
             Kind::Subscribe => {
-                let (id, properties) = (self.id()?, self.properties()?);
+                let id = self.id()?;
+                let properties = self.properties()?;
                 let filters = self.list(|it| Ok((it.input.string()?.to_owned(), it.options()?)))?;
                 Packet::Subscribe(Subscribe { id, filters, properties })
             }
             Kind::Unsubscribe => {
-                let (id, properties) = (self.id()?, self.properties()?);
+                let id = self.id()?;
+                let properties = self.properties()?;
                 let filters = self.list(|it| Ok(it.input.string()?.to_owned()))?;
                 Packet::Unsubscribe(Unsubscribe { id, filters, properties })
             }
@@ -146,7 +149,9 @@ impl<'a> Decoder<'a> {
         let is_bridge = self.input.u8()? & BRIDGE != 0 && !self.is_v5();
         let flags = self.input.u8()?;
         let is_set = |bit: u8| flags & 1 << bit != 0;
-        let (has_will, has_password, has_user) = (is_set(2), is_set(6), is_set(7));
+        let has_will = is_set(2);
+        let has_password = is_set(6);
+        let has_user = is_set(7);
         if !self.is_lenient() {
             ensure(!is_set(0), Malformed("the reserved flag is set"))?;
             ensure(has_will || flags & 0x38 == 0, Malformed("it has a will QoS or will retain flag without a will"))?;
@@ -192,7 +197,8 @@ impl<'a> Decoder<'a> {
 
     #[inline]
     fn publish(&mut self, flags: u8) -> Result<Publish, Problem> {
-        let (dup, qos) = (flags & 8 != 0, QoS::from_u8(flags >> 1 & 3).ok_or(INVALID_QOS)?);
+        let dup = flags & 8 != 0;
+        let qos = QoS::from_u8(flags >> 1 & 3).ok_or(INVALID_QOS)?;
         ensure(!dup || qos != QoS::AtMostOnce || self.is_lenient(), Malformed("DUP is set at QoS 0"))?;
         let dup = dup && qos != QoS::AtMostOnce;
         let topic = self.body.slice_ref(self.topic()?.as_bytes());
@@ -206,7 +212,8 @@ impl<'a> Decoder<'a> {
 
     #[inline]
     fn ack(&mut self) -> Result<Ack, Problem> {
-        let (id, Status { reason, properties }) = (self.id()?, self.status()?);
+        let id = self.id()?;
+        let Status { reason, properties } = self.status()?;
         Ok(Ack { id, reason, properties })
     }
 
@@ -230,7 +237,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn suback(&mut self) -> Result<SubAck, Problem> {
-        let (id, properties) = (self.id()?, self.properties()?);
+        let id = self.id()?;
+        let properties = self.properties()?;
         let reasons = self.list(Self::reason)?;
         ensure(self.is_v5() || reasons.iter().all(|it| it.0 <= 0x80), Protocol("the return code is unknown"))?;
         Ok(SubAck { id, reasons, properties })

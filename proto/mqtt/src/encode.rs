@@ -77,7 +77,11 @@ impl Packet {
     /// fields are truncated at 65,535 bytes.
     pub fn encode(&self, version: Version, out: &mut BytesMut) {
         if let Self::Publish(Publish { dup, qos, retain, id, topic, properties, payload }) = self {
-            let (dup, qos, retain, id, properties) = (*dup, *qos, *retain, *id, properties.as_bytes());
+            let dup = *dup;
+            let qos = *qos;
+            let retain = *retain;
+            let id = *id;
+            let properties = properties.as_bytes();
             let head = PublishHead { dup, qos, retain, id, topic, properties, ..PublishHead::default() };
             head.encode(version, payload.len(), out);
             return out.put_slice(payload);

@@ -270,7 +270,8 @@ impl Place {
 pub(crate) fn validate(encoded: &[u8], place: Place, is_from_client: bool) -> Result<(), Problem> {
     let is_publish = place == Place::Packet(Kind::Publish);
     let is_forwarded = is_from_client && (is_publish || place == Place::Will);
-    let (mut input, mut seen) = (Input(encoded), 0u64);
+    let mut input = Input(encoded);
+    let mut seen = 0u64;
     while !input.is_empty() {
         let property = Property::decode(&mut input)?;
         let id = property.id();
@@ -292,6 +293,7 @@ pub(crate) fn validate(encoded: &[u8], place: Place, is_from_client: bool) -> Re
         };
         return Err(Problem::Property(id, defect));
     }
-    let (has_method, has_data) = (seen & 1 << 0x15 != 0, seen & 1 << 0x16 != 0);
+    let has_method = seen & 1 << 0x15 != 0;
+    let has_data = seen & 1 << 0x16 != 0;
     ensure(has_method || !has_data, Protocol("it has authentication data without an authentication method"))
 }

@@ -55,7 +55,8 @@ impl PacketReader {
     /// Frees the buffer if it is empty.
     pub fn shrink(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.read_size) = (BytesMut::new(), 0);
+            self.buffer = BytesMut::new();
+            self.read_size = 0;
         }
     }
 
@@ -95,7 +96,8 @@ impl PacketReader {
         self.check_kind(kind)?;
         let is_v5 = self.version == Some(Version::V5);
         let Some((len, len_size)) = varint(&self.buffer[1..], is_v5)? else { return Ok(None) };
-        let (size, max) = (1 + len_size + len as usize, self.max_packet_size);
+        let size = 1 + len_size + len as usize;
+        let max = self.max_packet_size;
         ensure(size <= max, Problem::TooLarge { size, max })?;
         if self.buffer.len() < size {
             return Ok(None);

@@ -83,7 +83,8 @@ impl<'a> Parser<'a> {
 
     fn string(&mut self) -> Parsed<String> {
         self.require("<<\"")?;
-        let (mut text, mut characters) = (String::new(), self.rest.chars());
+        let mut text = String::new();
+        let mut characters = self.rest.chars();
         loop {
             let character = match characters.next() {
                 Some('"') => break,
@@ -140,7 +141,8 @@ impl<'a> Parser<'a> {
 
     /// The contents of a tuple.
     fn operation(&mut self) -> Parsed {
-        let (unknown, operator) = (self.error(Problem::Expected("an operator")), self.atom());
+        let unknown = self.error(Problem::Expected("an operator"));
+        let operator = self.atom();
         if operator == "ident" {
             return self.identifier();
         }

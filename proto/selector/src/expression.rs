@@ -167,7 +167,8 @@ impl Arithmetic {
             };
             return operation(*left, *right).map(Value::Integer);
         }
-        let (left, right) = (float(left)?, float(right)?);
+        let left = float(left)?;
+        let right = float(right)?;
         Some(Value::Float(match self {
             Self::Add => left + right,
             Self::Subtract => left - right,

@@ -22,7 +22,8 @@ pub(crate) fn tokenize(dialect: Dialect, text: &str, max_tokens: usize) -> Resul
     if text.len() > MAX_LENGTH {
         return Err(Problem::TooLong(MAX_LENGTH).at(MAX_LENGTH));
     }
-    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let position = text.len() - rest.len();
         if tokens.len() == max_tokens {
@@ -72,7 +73,8 @@ fn word(word: &str) -> Token {
 /// The text between a one-byte opening delimiter and `end`. A doubled `end` stands for itself, and so does a doubled
 /// `[` in brackets.
 fn quoted(rest: &mut &str, end: char) -> Result<String, Problem> {
-    let (mut text, mut characters) = (String::new(), rest[1..].chars());
+    let mut text = String::new();
+    let mut characters = rest[1..].chars();
     loop {
         let character = characters.next().ok_or(Problem::Unterminated(end))?;
         let is_delimiter = character == end || (character, end) == ('[', ']');

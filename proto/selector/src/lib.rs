@@ -108,7 +108,9 @@ impl TryFrom<Vec<(Dialect, String)>> for Selector {
         if conditions.len() > MAX_CONDITIONS {
             return Err(Problem::TooManyConditions.at(0));
         }
-        let (mut fields, mut parts, mut tokens_left) = (Vec::new(), Vec::new(), MAX_TOKENS);
+        let mut fields = Vec::new();
+        let mut parts = Vec::new();
+        let mut tokens_left = MAX_TOKENS;
         for (dialect, text) in &conditions {
             let tokens = lexer::tokenize(*dialect, text, tokens_left)?;
             tokens_left -= tokens.len();

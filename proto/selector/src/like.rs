@@ -15,7 +15,8 @@ pub(crate) struct Pattern(Vec<Part>);
 impl Pattern {
     /// `None` if the pattern ends with its escape character.
     pub(crate) fn new(pattern: &str, escape: Option<char>) -> Option<Self> {
-        let (mut parts, mut characters) = (Vec::new(), pattern.chars());
+        let mut parts = Vec::new();
+        let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
             let is_escape = Some(character) == escape;
             match if is_escape { characters.next()? } else { character } {
@@ -31,7 +32,9 @@ impl Pattern {
     ///
     /// After a mismatch, only the last `%` takes another character: an earlier one could not allow anything more.
     pub(crate) fn matches(&self, text: &[u8], steps: &mut usize) -> Option<bool> {
-        let (mut part, mut at, mut retry) = (0, 0, None);
+        let mut part = 0;
+        let mut at = 0;
+        let mut retry = None;
         loop {
             *steps = steps.checked_sub(1)?;
             match (self.0.get(part), text.get(at)) {
@@ -42,7 +45,8 @@ impl Pattern {
                 (Some(Part::Byte(wanted)), Some(byte)) if wanted == byte => at += 1,
                 _ => {
                     let Some((any, from)) = retry.filter(|(_, from)| *from < text.len()) else { return Some(false) };
-                    (part, at) = (any, after_character(text, from));
+                    part = any;
+                    at = after_character(text, from);
                     retry = Some((part, at));
                 }
             }

@@ -110,7 +110,8 @@ impl Parser<'_> {
     ) -> Parsed {
         let mut parts = Vec::new();
         loop {
-            let (position, next) = (self.position(), part(self)?);
+            let position = self.position();
+            let next = part(self)?;
             let has_more = self.eat(by);
             if !has_more && parts.is_empty() {
                 return Ok(next);
@@ -175,7 +176,8 @@ impl Parser<'_> {
     }
 
     fn pattern(&mut self) -> Result<Pattern, SelectorError> {
-        let (unfinished, pattern) = (self.expected("a character after the escape character"), self.text()?);
+        let unfinished = self.expected("a character after the escape character");
+        let pattern = self.text()?;
         let mut escape = None;
         if self.eat("ESCAPE") {
             let error = self.expected("one escape character");
@@ -194,7 +196,8 @@ impl Parser<'_> {
     }
 
     fn operations(&mut self, operators: &[(&str, Arithmetic)], operand: fn(&mut Self) -> Parsed) -> Parsed {
-        let (first, mut others) = (operand(self)?, Vec::new());
+        let first = operand(self)?;
+        let mut others = Vec::new();
         while let Some(operator) = self.eat_any(operators) {
             others.push((operator, operand(self)?));
         }

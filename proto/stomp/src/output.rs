@@ -45,7 +45,8 @@ pub fn put_header(to: &mut BytesMut, version: Version, name: &[u8], value: &[u8]
 /// Appends a number in decimal.
 #[inline]
 pub fn put_number(to: &mut BytesMut, mut number: u64) {
-    let (mut digits, mut start) = ([0; 20], 20);
+    let mut digits = [0; 20];
+    let mut start = 20;
     while number > 0 || start == 20 {
         start -= 1;
         digits[start] = b'0' + (number % 10) as u8;
@@ -158,7 +159,8 @@ impl Buf for Output {
         let mut rest = &self.buffer[..];
         for (slice, size) in slices.iter_mut().zip(frames) {
             let (frame, behind) = rest.split_at(*size);
-            (*slice, rest) = (IoSlice::new(frame), behind);
+            *slice = IoSlice::new(frame);
+            rest = behind;
         }
         slices.len().min(frames.len())
     }

@@ -93,7 +93,8 @@ impl FrameReader {
     /// Frees the buffer if it is empty.
     pub fn shrink(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.read_size) = (BytesMut::new(), 0);
+            self.buffer = BytesMut::new();
+            self.read_size = 0;
         }
     }
 
@@ -145,9 +146,11 @@ impl FrameReader {
             if visible[newline] == 0 {
                 return Err(FrameError::Line(self.lines, "contains a NUL byte"));
             }
-            let (start, line) = (self.line, &visible[self.line..newline]);
+            let start = self.line;
+            let line = &visible[self.line..newline];
             let line = line.strip_suffix(b"\r").unwrap_or(line);
-            (self.line, self.scanned) = (newline + 1, newline + 1);
+            self.line = newline + 1;
+            self.scanned = newline + 1;
             if self.lines == 1 {
                 self.command = Command::parse(line);
             } else if line.is_empty() {
@@ -166,7 +169,9 @@ impl FrameReader {
 
     fn finish_head(&mut self) -> Result<Frame, FrameError> {
         let head = self.buffer.split_to(self.line).freeze();
-        (self.scanned, self.line, self.lines) = (0, 0, 0);
+        self.scanned = 0;
+        self.line = 0;
+        self.lines = 0;
         let spans = std::mem::take(&mut self.spans);
         let mut frame = Frame { command: self.command, head, spans, body: Bytes::new() };
         if self.version == Version::V1_0 {
@@ -195,7 +200,8 @@ fn parse_length(digits: &[u8]) -> Result<usize, FrameError> {
 #[cold]
 fn unescaped(frame: &Frame) -> Result<Frame, FrameError> {
     let is_lenient = matches!(frame.command, Command::Connect | Command::Stomp | Command::Connected);
-    let (mut head, mut spans) = (Vec::with_capacity(frame.head.len()), Spans::new());
+    let mut head = Vec::with_capacity(frame.head.len());
+    let mut spans = Spans::new();
     head.extend_from_slice(frame.command_line());
     head.push(b'\n');
     for (index, (name, value)) in frame.headers().enumerate() {

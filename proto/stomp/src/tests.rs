@@ -8,7 +8,8 @@ use crate::{
 
 /// The frames in `input` as text, when it arrives in pieces of `step` bytes.
 fn read(version: Version, input: &[u8], step: usize) -> Result<Vec<String>, FrameError> {
-    let (mut reader, mut frames) = (FrameReader::new(8), Vec::new());
+    let mut reader = FrameReader::new(8);
+    let mut frames = Vec::new();
     reader.version = version;
     for piece in input.chunks(step) {
         reader.buffer().extend_from_slice(piece);

@@ -182,7 +182,9 @@ impl<'a> Published<'a> {
 
 impl Publish {
     fn read(frame: &Bytes, from: &mut Reader<'_>, version: u16) -> Result<Self, DecodeError> {
-        let (publisher, count, has_filter_values) = (from.u8()?, from.u32()? as usize, version >= 2);
+        let publisher = from.u8()?;
+        let count = from.u32()? as usize;
+        let has_filter_values = version >= 2;
         let entries = frame.slice_ref(from.rest());
         let mut has_compressed = false;
         for _ in 0..count {
@@ -228,7 +230,8 @@ impl Command {
     /// The frame is malformed, or clients do not send this command or version.
     pub fn decode(frame: &Bytes) -> Result<Self, DecodeError> {
         let from = &mut Reader::new(frame);
-        let (number, version) = (from.u16()?, from.u16()?);
+        let number = from.u16()?;
+        let version = from.u16()?;
         let unknown = DecodeError { position: 0, problem: Problem::UnknownCommand { key: number, version } };
         let key =
             Key::of(number & !RESPONSE).filter(|key| (1..=key.max_version()).contains(&version)).ok_or(unknown)?;
@@ -243,7 +246,8 @@ impl Command {
             (Key::Heartbeat, false) => Self::Heartbeat,
             (Key::Close, true) => Self::CloseResponse,
             (Key::ConsumerUpdate, true) => {
-                let (correlation, _code) = (from.u32()?, from.u16()?);
+                let correlation = from.u32()?;
+                let _code = from.u16()?;
                 Self::ConsumerUpdateResponse { correlation, offset: optional_offset(from)? }
             }
             (_, true) => return Err(unknown),

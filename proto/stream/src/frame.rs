@@ -62,7 +62,8 @@ impl FrameReader {
     /// Frees the buffer if it is empty.
     pub fn shrink(&mut self) {
         if self.buffer.is_empty() {
-            (self.buffer, self.read_size) = (BytesMut::new(), 0);
+            self.buffer = BytesMut::new();
+            self.read_size = 0;
         }
     }
 

@@ -105,7 +105,8 @@ impl Output {
 
     #[inline]
     fn frame(&mut self, key: u16, version: u16, contents: impl FnOnce(&mut BytesMut)) {
-        let (start, out) = (self.buffer.tail.len(), &mut self.buffer.tail);
+        let start = self.buffer.tail.len();
+        let out = &mut self.buffer.tail;
         out.put_u32(0);
         out.put_u16(key);
         out.put_u16(version);
@@ -283,7 +284,8 @@ impl Output {
             out.put_bytes(0, 16);
         });
         let out = &mut self.buffer.tail;
-        let (checksum, start) = (out.len() - 16, out.len());
+        let checksum = out.len() - 16;
+        let start = out.len();
         // Each large part, with its place among the copied bytes.
         let mut shared = Vec::new();
         for part in parts {
@@ -296,7 +298,8 @@ impl Output {
             };
             if bytes.len() >= SHARE_FROM { shared.push((out.len(), bytes)) } else { out.put_slice(&bytes) }
         }
-        let (mut from, rest) = (start, shared.last().map_or(start, |(place, _)| *place));
+        let mut from = start;
+        let rest = shared.last().map_or(start, |(place, _)| *place);
         let pieces =
             shared.iter().flat_map(|(place, bytes)| [&out[std::mem::replace(&mut from, *place)..*place], &bytes[..]]);
         let crc = crc32(&mut pieces.chain([&out[rest..]]));

@@ -10,7 +10,8 @@ fn decode(parts: &[&[u8]]) -> Result<Command, DecodeError> {
 }
 
 fn frames(bytes: &[u8], piece: usize) -> (Vec<Bytes>, Option<FrameTooLarge>) {
-    let (mut reader, mut frames) = (FrameReader::new(40), Vec::new());
+    let mut reader = FrameReader::new(40);
+    let mut frames = Vec::new();
     for piece in bytes.chunks(piece) {
         reader.buffer().put_slice(piece);
         loop {
@@ -48,7 +49,8 @@ fn huge_counts_and_unknown_commands_are_rejected() {
 
 #[test]
 fn a_chunk_has_a_header_of_48_bytes_and_a_crc_32() {
-    let (mut out, header) = (Output::default(), ChunkHeader { entries: 1, messages: 2, timestamp: 3, first_offset: 5 });
+    let mut out = Output::default();
+    let header = ChunkHeader { entries: 1, messages: 2, timestamp: 3, first_offset: 5 };
     out.deliver(9, None, header, [ChunkPart::Entries("123456789".into())]);
     let frame = take(&mut out);
     assert_eq!((&frame[..11], frame.len()), (&b"\0\0\0\x3e\0\x08\0\x01\x09\x50\0"[..], 9 + 48 + 9));
@@ -61,7 +63,8 @@ fn a_chunk_is_the_same_whether_its_parts_are_shared_or_copied() {
     let header = ChunkHeader { entries: 1, messages: 2, timestamp: 3, first_offset: 5 };
     let bodies = [20_000, 5, 30_000, 40_000, 7].map(|length| Bytes::from_iter((0..length).map(|n: u32| (n / 3) as u8)));
     let encoded = bodies.each_ref().map(|body| [&(body.len() as u32).to_be_bytes(), &body[..]].concat()).concat();
-    let (mut shared, mut copied) = (Output::default(), Output::default());
+    let mut shared = Output::default();
+    let mut copied = Output::default();
     for _ in 0..2 {
         shared.deliver(9, Some(1), header, bodies.clone().map(ChunkPart::Message));
         copied.deliver(9, Some(1), header, encoded.chunks(100).map(|part| ChunkPart::Entries(part.to_vec().into())));

@@ -148,7 +148,8 @@ impl Decoder {
 
     /// Consumes all of `buffer`, which may begin and end anywhere in a frame, and moves the payloads to its start.
     pub fn decode(&mut self, buffer: &mut [u8]) -> Decoded {
-        let (mut decoded, mut at) = (Decoded::default(), 0);
+        let mut decoded = Decoded::default();
+        let mut at = 0;
         while decoded.end.is_none() {
             let Some(payload) = &mut self.payload else {
                 let Some(byte) = buffer.get(at) else { break };
@@ -258,8 +259,10 @@ mod tests {
             [(0x01, b"abc"), (0x89, b"ping"), (0x8a, b"x"), (0, b""), (0x80, &long[..300]), (0x82, &long), (0x88, b"")];
         let input: Vec<u8> = frames.iter().flat_map(|(first, payload)| frame(*first, payload)).collect();
         for step in [1, 3, 7, 1000, input.len()] {
-            let (mut decoder, mut data, mut pings, mut end) =
-                (Decoder::new(70_000, true), Vec::new(), Vec::new(), None);
+            let mut decoder = Decoder::new(70_000, true);
+            let mut data = Vec::new();
+            let mut pings = Vec::new();
+            let mut end = None;
             for chunk in input.clone().chunks_mut(step) {
                 let decoded = decoder.decode(chunk);
                 data.extend_from_slice(&chunk[..decoded.len]);

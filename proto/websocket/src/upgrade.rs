@@ -138,7 +138,8 @@ mod tests {
         Connection: keep-alive, Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 
     fn accept(request: &str) -> Result<Option<String>, UpgradeError> {
-        let (path, origins) = ("/ws".to_owned(), vec!["https://app.example".to_owned()]);
+        let path = "/ws".to_owned();
+        let origins = vec!["https://app.example".to_owned()];
         Endpoint {
             path,
             subprotocols: &["b", "a"],

@@ -11,7 +11,8 @@ use crate::{BucketError, blocking};
 
 /// Reads consecutive parts of these sizes, each into a buffer of its own. Parts that exceed the object are omitted.
 pub(crate) async fn read_parts(stored: GetResult, sizes: &[u64]) -> Result<Vec<Bytes>, BucketError> {
-    let (start, mut end) = (stored.range.start, stored.range.start);
+    let start = stored.range.start;
+    let mut end = stored.range.start;
     let is_present = |size: &u64| {
         end += size;
         end <= stored.range.end

@@ -104,7 +104,8 @@ impl Cache {
         if let Some(cached) = self.chunk((chunk.key.queue, chunk.key.writer), index) {
             return cached;
         }
-        let (chunk, now) = (Arc::new(chunk), Instant::now());
+        let chunk = Arc::new(chunk);
+        let now = Instant::now();
         if let Some(room) = self.max_bytes.checked_sub(chunk.size()) {
             let mut bytes = self.bytes();
             while bytes > room || self.slots.len() >= MAX_CHUNKS {

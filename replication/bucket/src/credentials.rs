@@ -94,7 +94,8 @@ fn keys(lookup: &dyn Fn(&str) -> Option<String>) -> Result<AwsCredential, String
 /// The credentials of a profile. Keys before the first section belong to `default`.
 fn parse(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<Arc<AwsCredential>> {
     let text = text.map_err(|error| invalid(format!("{}: {error}", path.display())))?;
-    let (mut section, mut pairs) = ("default", Vec::new());
+    let mut section = "default";
+    let mut pairs = Vec::new();
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             section = name.trim();

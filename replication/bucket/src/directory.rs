@@ -29,7 +29,8 @@ impl Directory {
 
     /// Fails if the directory does not exist, or has lost its marker, as an unmounted mount point has.
     pub(crate) async fn check(&self, is_write: bool) -> Result<(), BucketError> {
-        let (root, mut was_marked) = (self.root.clone(), Arc::clone(&self.was_marked).lock_owned().await);
+        let root = self.root.clone();
+        let mut was_marked = Arc::clone(&self.was_marked).lock_owned().await;
         let checked = blocking(move || check(&root, &mut was_marked, is_write)).await?;
         checked.map_err(|error| BucketError::Unavailable(format!("{}: {error}", self.root.display())))
     }

@@ -62,7 +62,8 @@ impl EntriesKey {
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
         let (queue, writer, [last, first, last_time, first_time, header_len], checksum) = fields(key)?;
-        let (last, first) = (Index(last), Index(first));
+        let last = Index(last);
+        let first = Index(first);
         let parsed = Self { queue, writer, last, first, last_time, first_time, header_len, checksum };
         (first <= last && last.0 < u64::MAX && parsed.to_string() == key).then_some(parsed)
     }

@@ -85,7 +85,8 @@ impl ObjectBuilder {
     /// # Errors
     /// The entry is malformed, or is not the next one.
     pub fn push_verified(&mut self, entry: &Bytes) -> Result<(), RecordError> {
-        let (position, time) = (record::position(entry)?, record::time(entry)?);
+        let position = record::position(entry)?;
+        let time = record::time(entry)?;
         if position.index != self.next_index() {
             return Err(RecordError::Misplaced(position.index));
         }
@@ -107,7 +108,9 @@ impl ObjectBuilder {
         if object.bytes == 0 {
             object.key.first_time = time;
         }
-        (object.last, object.key.last, object.key.last_time) = (position, position.index, time);
+        object.last = position;
+        object.key.last = position.index;
+        object.key.last_time = time;
         object.bytes += entry.len() as u64;
         Ok(())
     }
@@ -147,7 +150,8 @@ impl ObjectBuilder {
             self.object.parts.push(index);
         }
         let Self { mut object, header, .. } = self;
-        (object.key.header_len, object.key.checksum) = (header.len() as u64, crc32c(&header));
+        object.key.header_len = header.len() as u64;
+        object.key.checksum = crc32c(&header);
         object.parts.insert(0, header.into());
         (object.bytes > 0).then_some(object)
     }
@@ -172,13 +176,16 @@ impl Block {
     /// Decodes a header; `None` if it does not match the key.
     pub(crate) fn table(key: &EntriesKey, header: &[u8]) -> Option<Vec<Self>> {
         let rows = header.strip_prefix(&identity(key)[..]).filter(|_| crc32c(header) == key.checksum)?;
-        let (mut index, mut position, mut blocks) = (key.first, key.header_len, Vec::new());
+        let mut index = key.first;
+        let mut position = key.header_len;
+        let mut blocks = Vec::new();
         for row in rows.as_chunks::<ROW_BYTES>().0 {
             let mut row = &row[..];
             let entries = index..Index(index.0.checked_add(row.get_u32_le().into())?);
             let bytes = position..position.checked_add(row.get_u32_le().into())?;
             (!entries.is_empty() && !bytes.is_empty()).then_some(())?;
-            (index, position) = (entries.end, bytes.end);
+            index = entries.end;
+            position = bytes.end;
             blocks.push(Self { entries, bytes, checksum: row.get_u32_le() });
         }
         (index.before() == key.last).then_some(blocks)

@@ -83,7 +83,8 @@ impl Bucket {
     }
 
     fn new(url: &str, backend: Backend, store: impl ObjectStore, memory: &Budget) -> Self {
-        let (url, store) = (url.to_owned(), Box::new(store));
+        let url = url.to_owned();
+        let store = Box::new(store);
         Self(Arc::new(Inner {
             url,
             backend,

@@ -72,7 +72,8 @@ impl Bucket {
         limit: usize,
     ) -> Result<Vec<EntriesKey>, BucketError> {
         let directory = keys::entries_directory(queue, writer);
-        let (mut after, mut found) = (format!("{directory}/{from:020}"), Vec::new());
+        let mut after = format!("{directory}/{from:020}");
+        let mut found = Vec::new();
         loop {
             let wanted = limit - found.len();
             let listed = self.list_after(&directory, &after, wanted).await?;

@@ -164,7 +164,8 @@ impl Bucket {
                     cache.add_chunk(chunk, next)
                 }
             };
-            (next, window) = (chunk.entries.end, window.saturating_sub(chunk.size()));
+            next = chunk.entries.end;
+            window = window.saturating_sub(chunk.size());
             let bucket = self.clone();
             tokio::spawn(warren_tasks::inherited(async move { bucket.contents(&chunk).await.is_ok() }));
         }
@@ -195,7 +196,8 @@ impl Bucket {
         let limit = head.bytes.start + bytes.min(self.0.reader.max_chunk_bytes).max(1);
         let blocks = &rest[..rest.partition_point(|block| block.bytes.start < limit)];
         let tail = blocks.last().unwrap_or(head);
-        let (entries, bytes) = (head.entries.start..tail.entries.end, head.bytes.start..tail.bytes.end);
+        let entries = head.entries.start..tail.entries.end;
+        let bytes = head.bytes.start..tail.bytes.end;
         Ok(Chunk {
             key,
             blocks: blocks.to_vec(),
@@ -233,7 +235,8 @@ impl Bucket {
                 u32::try_from(chunk.size()).unwrap_or(u32::MAX).clamp(MIN_FETCH_BYTES, reader.max_fetching_bytes);
             let _permit = reader.fetching.acquire_many(cost).await;
             chunk.memory.get_or_init(|| reader.memory.charge(chunk.size() as usize));
-            let (blocks, sizes) = (chunk.blocks.clone(), Vec::from_iter(chunk.blocks.iter().map(Block::size)));
+            let blocks = chunk.blocks.clone();
+            let sizes = Vec::from_iter(chunk.blocks.iter().map(Block::size));
             let parts = self.get_parts(&chunk.key.to_string(), chunk.bytes.start, &sizes).await?;
             blocking(move || {
                 blocks.iter().zip(parts).map_while(|(block, part)| block.is_intact(&part).then_some(part)).collect()
@@ -251,7 +254,8 @@ impl Bucket {
     async fn entries(&self, chunk: &Chunk, wanted: Wanted) -> Result<Vec<Bytes>, BucketError> {
         let Wanted { first, last, max_bytes, .. } = wanted;
         let contents = self.contents(chunk).await?;
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (block, contents) in chunk.blocks.iter().zip(contents).skip_while(|it| it.0.entries.end <= first) {
             let mut rest = &contents[..];
             for index in block.entries.start.0..block.entries.end.0 {

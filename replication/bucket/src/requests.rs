@@ -103,7 +103,9 @@ impl Bucket {
 
     /// Reads consecutive parts of these sizes from the byte `start` on. A truncated object yields fewer parts.
     pub(crate) async fn get_parts(&self, key: &str, start: u64, sizes: &[u64]) -> Result<Vec<Bytes>, BucketError> {
-        let (path, store, size) = (path(key)?, &self.0.store, sizes.iter().sum::<u64>());
+        let path = path(key)?;
+        let store = &self.0.store;
+        let size = sizes.iter().sum::<u64>();
         let read = async {
             let stored = store.get_opts(&path, GetOptions::new().with_range(Some(start..start + size))).await;
             // A range beyond the end has no error of its own.

@@ -141,12 +141,14 @@ pub fn decode(message: wire::QueueMessage) -> Result<(QueueId, QueueMessage), Me
 fn encode_to_leader(message: ToLeader) -> Kind {
     match message {
         ToLeader::Publish { session, floor, prev, messages } => {
-            let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
+            let mut table = Table::with_rows(messages.len());
+            let mut packer = Packer::new(messages.len());
             for (sequence, message) in &messages {
                 table.delta(*sequence);
                 packer.message(&mut table, 0, message);
             }
-            let (table, payload) = (table.finish(), packer.finish());
+            let table = table.finish();
+            let payload = packer.finish();
             Kind::Publish(wire::Publish { session: Some(session_out(session)), floor, prev, table, payload })
         }
         ToLeader::Block(published) => Kind::Block(lists::block_out(published)),
@@ -339,7 +341,8 @@ fn decode_to_entry(kind: Kind) -> Result<ToEntry, MessageError> {
         }
         Kind::Refused(sequences) => {
             let partitions = u16::try_from(sequences.further_partitions).unwrap_or(u16::MAX).saturating_add(1);
-            let (session, ranges) = (session_in(sequences.session)?, ranges_in(&sequences.ranges)?);
+            let session = session_in(sequences.session)?;
+            let ranges = ranges_in(&sequences.ranges)?;
             ToEntry::Refused { session, ranges, partitions }
         }
         Kind::Again(again) => ToEntry::Again { session: session_in(again.session)?, from: again.from },

@@ -103,10 +103,12 @@ impl Sent {
         if self.entries.is_empty() {
             return None;
         }
-        let (mut table, mut is_used) = (Table::default(), false);
+        let mut table = Table::default();
+        let mut is_used = false;
         let mut last = (0, 0, 0);
         let _ = for_each_body(message, |body| {
-            let (start, end) = (body.as_ptr().addr(), body.as_ptr().addr() + body.len());
+            let start = body.as_ptr().addr();
+            let end = body.as_ptr().addr() + body.len();
             if !(last.0 <= start && end <= last.1)
                 && let Some((entry, (entry_end, number))) = self.by_address.range(..=start).next_back()
             {
@@ -156,7 +158,8 @@ impl Received {
         for_each_body(message, |body| {
             let length: usize = rows.small()?;
             if length > 0 {
-                let (entry, start) = (self.entries.get(rows.small()?), rows.delta()? as usize);
+                let entry = self.entries.get(rows.small()?);
+                let start = rows.delta()? as usize;
                 let entry = entry.filter(|entry| start.saturating_add(length) <= entry.len());
                 *body = entry.ok_or(MessageError("a body is not in a recent entry"))?.slice(start..start + length);
             }

@@ -236,7 +236,8 @@ impl<'a> Unpacker<'a> {
     /// The next message, after the caller's flags for it. `last` is the message that the previous call returned.
     #[inline]
     pub(crate) fn message(&mut self, last: Option<&Message>) -> Result<(u64, Message), MessageError> {
-        let (flags, last) = (self.rows.number()?, last.unwrap_or_else(|| &EMPTY));
+        let flags = self.rows.number()?;
+        let last = last.unwrap_or_else(|| &EMPTY);
         let (exchange, routing_key) = if flags & SAME_ROUTE == 0 {
             (self.part()?, self.part()?)
         } else {

@@ -70,7 +70,8 @@ impl Encoder {
         buffer: &mut Vec<u8>,
     ) -> Vec<Bytes> {
         let mut turn = Turn { direct, drop_entries: self.recent.trim(), ..Turn::default() };
-        let (mut out, mut attachments) = (Writer(Table::after(std::mem::take(buffer))), Vec::new());
+        let mut out = Writer(Table::after(std::mem::take(buffer)));
+        let mut attachments = Vec::new();
         for (nth, (queue, mut message)) in (0..).zip(messages) {
             let bodies = self.recent.replace_bodies(queue, &mut message);
             if bodies.is_none() && frequent::encode(&mut out, queue, &message) {

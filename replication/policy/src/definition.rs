@@ -110,8 +110,11 @@ pub(super) fn compile(definition: &Definition) -> Result<PolicySettings, PolicyE
     let limits = &mut meaning.limits;
     let mut leaders = None;
     let mut members = None;
-    let (mut message_groups, mut group_key, mut partitions) = (None, None, None);
-    let (mut archive, mut local_bytes) = (false, None);
+    let mut message_groups = None;
+    let mut group_key = None;
+    let mut partitions = None;
+    let mut archive = false;
+    let mut local_bytes = None;
     let mut unclean_after = None;
     let mut unclean_after_stop = None;
     let mut synchronization = Synchronization::default();

@@ -113,7 +113,8 @@ mod tests {
     use crate::PolicySource;
 
     fn policy(definition: &Definition) -> Policy {
-        let (name, vhost) = ("a".to_owned(), "/".to_owned());
+        let name = "a".to_owned();
+        let vhost = "/".to_owned();
         let source = PolicySource { name, vhost, definition: Some(definition.clone()), ..PolicySource::default() };
         Policy::try_from(source).unwrap()
     }

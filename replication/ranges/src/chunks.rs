@@ -59,7 +59,8 @@ impl<T: Element> Chunk<T> {
         if let Self::Resident(elements) = self {
             return elements.partition_point(is_before);
         }
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             (low, high) =
@@ -211,7 +212,8 @@ impl<T: Element> Chunks<T> {
             let mut page = [0; PAGE_BYTES];
             elements.iter().zip(page.chunks_exact_mut(T::BYTES)).for_each(|(element, to)| element.encode(to));
             let Some(spilled) = paging.account.spill(&page, elements.len()) else { return };
-            (self.chunks[other], paging.hand) = (Chunk::Spilled(Arc::new(spilled), last), other);
+            self.chunks[other] = Chunk::Spilled(Arc::new(spilled), last);
+            paging.hand = other;
         }
     }
 

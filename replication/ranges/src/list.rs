@@ -94,7 +94,8 @@ impl<T: Element> PackedList<T> {
     /// Appends an element.
     #[inline]
     pub fn push_back(&mut self, element: T) {
-        let (count, capacity) = (self.chunks.count(), Chunk::<T>::CAPACITY);
+        let count = self.chunks.count();
+        let capacity = Chunk::<T>::CAPACITY;
         if count == 0 || self.chunks.len_of(count - 1) == capacity {
             self.chunks.insert(count, VecDeque::with_capacity(if count == 0 { 0 } else { capacity }));
         }
@@ -171,7 +172,8 @@ mod tests {
         #[test]
         fn behaves_like_a_deque(operations in proptest::collection::vec((0..8, any::<usize>()), 0..300)) {
             Pager::spill_on_this_thread(MemoryPages::default());
-            let (mut list, mut model) = (PackedList::default(), VecDeque::<(usize, usize)>::new());
+            let mut list = PackedList::default();
+            let mut model = VecDeque::<(usize, usize)>::new();
             for (nth, (kind, value)) in operations.into_iter().enumerate() {
                 match kind {
                     0 => prop_assert_eq!(list.pop_front(), model.pop_front()),

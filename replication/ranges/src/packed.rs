@@ -154,7 +154,8 @@ impl<T: Element + Ord> PackedSet<T> {
             lower.shrink_to_fit();
             self.chunks.insert(chunk + 1, upper);
             if index >= at {
-                (chunk, index) = (chunk + 1, index - at);
+                chunk = chunk + 1;
+                index = index - at;
             }
         }
         let elements = self.chunks.load(chunk);
@@ -258,7 +259,8 @@ mod tests {
         #[test]
         fn behaves_like_a_b_tree(operations in proptest::collection::vec((0..6, 0u8..60), 0..300)) {
             Pager::spill_on_this_thread(MemoryPages::default());
-            let (mut set, mut model) = (PackedSet::default(), BTreeSet::new());
+            let mut set = PackedSet::default();
+            let mut model = BTreeSet::new();
             for (kind, value) in operations {
                 match kind {
                     0..=2 => prop_assert_eq!(set.insert(value), model.insert(value)),

@@ -110,10 +110,12 @@ impl RangeSet {
             return;
         }
         let mut cursor = self.ranges.search(|(_, end)| *end < range.start);
-        let (mut start, mut end) = (range.start, range.end);
+        let mut start = range.start;
+        let mut end = range.end;
         let touches = |(other, _): &(u64, u64)| *other <= range.end;
         while let Some((other, other_end)) = self.ranges.get(cursor).filter(touches) {
-            (start, end) = (start.min(other), end.max(other_end));
+            start = start.min(other);
+            end = end.max(other_end);
             self.len -= other_end - other;
             if !self.ranges.get(self.ranges.after(cursor)).as_ref().is_some_and(touches) {
                 self.len += end - start;

@@ -159,7 +159,8 @@ impl Archive {
             Some(run) if run.writer == added.writer && run.last.next() == added.first => run.last = added.last,
             _ => self.runs.push(added),
         }
-        (self.end, self.time) = (added.last, time);
+        self.end = added.last;
+        self.time = time;
         self.uploaded_bytes = self.uploaded_bytes.saturating_add(bytes);
         self.local.push(LocalPart { last: added.last, bytes });
         if self.local.len() > MAX_LOCAL_PARTS {
@@ -186,7 +187,10 @@ impl Archive {
         if let Some(run) = self.runs.last_mut() {
             run.last = run.last.min(end);
         }
-        (self.end, self.time, self.checkpoint, self.changed) = (end, 0, None, commit);
+        self.end = end;
+        self.time = 0;
+        self.checkpoint = None;
+        self.changed = commit;
         self.local.clear();
     }
 

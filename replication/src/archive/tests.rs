@@ -15,7 +15,8 @@ use crate::types::Epoch;
 /// An archive, and its uploads with their sizes in bytes.
 fn archives() -> impl Strategy<Value = (Archive, Vec<(Run, u64)>)> {
     vec((0u64..2, prop::bool::weighted(0.1), 0u64..4, 1u64..1_000), 0..80).prop_map(|steps| {
-        let (mut archive, mut uploads) = (Archive::default(), Vec::new());
+        let mut archive = Archive::default();
+        let mut uploads = Vec::new();
         for (nonce, has_gap, more, bytes) in steps {
             let first = Index(archive.end.0 + 1 + u64::from(has_gap));
             let run = Run { writer: WriterId { cluster: 1, nonce }, first, last: Index(first.0 + more) };
@@ -68,7 +69,8 @@ proptest! {
 
     #[test]
     fn runs_name_the_writer_of_every_unexpired_entry((mut archive, uploads) in archives(), expired in 0u64..100) {
-        let (end, expired) = (archive.end.0, expired.min(archive.end.0));
+        let end = archive.end.0;
+        let expired = expired.min(archive.end.0);
         archive.expire(Index(expired));
         let entries = uploads.iter().flat_map(|(run, _)| (run.first.0..=run.last.0).map(|index| (index, run.writer)));
         let writers: BTreeMap<_, _> = entries.filter(|(index, _)| *index > expired).collect();
@@ -94,7 +96,8 @@ proptest! {
 
 #[test]
 fn the_size_does_not_grow_with_the_number_of_objects() {
-    let (mut archive, writer) = (Archive::default(), WriterId { cluster: 1, nonce: 2 });
+    let mut archive = Archive::default();
+    let writer = WriterId { cluster: 1, nonce: 2 };
     for index in (1..10_000).map(Index) {
         archive.extend(Run { writer, first: index, last: index }, index.0, 16 << 20);
     }

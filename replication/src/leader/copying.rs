@@ -49,10 +49,13 @@ impl Leader {
         terms.keys.resize_with(messages.len(), Vec::new);
         let mut rest = messages.into_iter().zip(terms.senders).zip(terms.keys).enumerate().peekable();
         while let Some((_, ((_, first), _))) = rest.peek() {
-            let (start, time) = (offset_of(first), time_of(first));
+            let start = offset_of(first);
+            let time = time_of(first);
             self.skip_to(Offset(start.unwrap_or(0)), state, now, out);
             let keeps_offsets = start == Some(self.next_offset(state).0);
-            let (mut run, mut end, mut last) = (Vec::new(), start, prev);
+            let mut run = Vec::new();
+            let mut end = start;
+            let mut last = prev;
             let mut of_run = Terms { max_keys: terms.max_keys, ..Terms::default() };
             while let Some((nth, (((sequence, message), sender), keys))) =
                 rest.next_if(|(_, ((_, sender), _))| (offset_of(sender), time_of(sender)) == (end, time))
@@ -60,7 +63,8 @@ impl Leader {
                 // At any other offset, a placeholder would only move later messages further from their original
                 // offsets.
                 let is_unwanted = terms.unwanted.contains(&nth) || message.is_placeholder() && !keeps_offsets;
-                (end, last) = (end.map(|end| end + message.span()), sequence + (message.span() - 1));
+                end = end.map(|end| end + message.span());
+                last = sequence + (message.span() - 1);
                 of_run.senders.push(sender);
                 of_run.keys.push(keys);
                 run.push((sequence, message));

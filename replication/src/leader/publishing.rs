@@ -66,7 +66,9 @@ impl Leader {
             aborted: Vec::new(),
             copied: Vec::new(),
         };
-        let (mut confirmed, mut refused, mut again) = (Vec::new(), Vec::new(), None);
+        let mut confirmed = Vec::new();
+        let mut refused = Vec::new();
+        let mut again = None;
         self.builder.messages.reserve(messages.len());
         for (nth, (sequence, message)) in messages.into_iter().enumerate() {
             let last = sequence.saturating_add(message.span() - 1);
@@ -131,7 +133,8 @@ impl Leader {
     #[inline]
     fn decide(&mut self, intake: &mut Intake, nth: usize, run: (u64, u64), message: Message, state: &ReplicaState) {
         let Intake { session, floor, ref mut terms, ref mut taken, .. } = *intake;
-        let (span, time) = (message.span(), state.time());
+        let span = message.span();
+        let time = state.time();
         let keys = terms.keys.get_mut(nth).map(std::mem::take).unwrap_or_default();
         let Sender { origin, producer, history } = terms.senders.get_mut(nth).map(std::mem::take).unwrap_or_default();
         // Restored and moved messages were accepted before, and their source drops them once they are confirmed.

@@ -200,7 +200,8 @@ impl Note {
 
 impl Author {
     fn decode(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (user, role) = (u32::try_from(from.varint()?).ok(), from.u8()?);
+        let user = u32::try_from(from.varint()?).ok();
+        let role = from.u8()?;
         let role = [Role::Permitted, Role::Reader, Role::Group].into_iter().find(|known| *known as u8 == role);
         user.zip(role).map(|(user, role)| Self { user, role }).ok_or(Malformed("invalid author of a position"))
     }

@@ -67,7 +67,8 @@ fn sequence_numbers_without_gaps_wrap_around() {
 #[test]
 fn late_batches_and_markers_do_not_reach_the_next_transaction() {
     let mut producers = Producers::default();
-    let (data, abort) = (Some(Part::Data), Some(Part::Abort));
+    let data = Some(Part::Data);
+    let abort = Some(Part::Abort);
     assert_eq!(write(&mut producers, &strict(0, 0), 1, data, 0), Verdict::NoTransaction);
     assert_eq!(
         [1, 1, 2].map(|number| begin(&mut producers, 0, number).err()),

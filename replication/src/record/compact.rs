@@ -45,7 +45,8 @@ pub(super) fn remaining_runs(
 pub fn compact(entry: &Bytes, live: &RangeSet) -> Result<Option<Bytes>, RecordError> {
     let head = Head::read(entry)?;
     let mut kept_runs: Vec<(u32, u32)> = Vec::new();
-    let (mut kept, mut drops) = (Vec::new(), false);
+    let mut kept = Vec::new();
+    let mut drops = false;
     head.rows(entry, |nth, row| {
         let offset = head.first_offset.0.saturating_add(u64::from(nth));
         // A batch is kept entirely while any of its messages is live.
@@ -81,7 +82,9 @@ pub enum Edit {
 /// [`RecordError`]: the bytes are not a whole entry of a known format.
 pub fn edit(entry: &Bytes, mut decide: impl FnMut(Offset, &Message) -> Edit) -> Result<Option<Bytes>, RecordError> {
     let head = Head::read(entry)?;
-    let (mut kept_runs, mut kept, mut is_changed) = (Vec::new(), Vec::new(), false);
+    let mut kept_runs = Vec::new();
+    let mut kept = Vec::new();
+    let mut is_changed = false;
     head.rows(entry, |nth, row| {
         let message = row.message(entry);
         let edit = decide(Offset(head.first_offset.0.saturating_add(u64::from(nth))), &message);

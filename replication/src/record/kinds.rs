@@ -235,7 +235,9 @@ impl Record {
                 kept: from.u8()? != 0,
             },
             DUPLICATE => {
-                let (sender, floor, runs) = (from.sender()?, from.varint()?, runs(from)?);
+                let sender = from.sender()?;
+                let floor = from.varint()?;
+                let runs = runs(from)?;
                 match sender {
                     Sender::Session(session) => Self::Duplicate { offset: None, session, floor, runs },
                     Sender::RemoteQueue(queue) => Self::Arrived { queue, floor, runs },

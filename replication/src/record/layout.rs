@@ -84,7 +84,8 @@ impl Layout {
         }
         let length = (offsets as usize).saturating_mul(LENGTHS);
         let (table, parts) = payload.split_at_checked(length).ok_or(Malformed("cut short"))?;
-        let (mut table, mut parts) = (Reader::new(table), Reader::new(parts));
+        let mut table = Reader::new(table);
+        let mut parts = Reader::new(parts);
         for _ in 0..offsets {
             visit(Row {
                 exchange: parts.bytes(table.u8()?.into())?,

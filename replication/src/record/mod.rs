@@ -406,7 +406,8 @@ impl Head {
             0 => Index(0),
             distance => Index(position.index.0.saturating_sub(distance.into())),
         };
-        let (mut remaining_runs, mut payload) = (None, records);
+        let mut remaining_runs = None;
+        let mut payload = records;
         if is_compacted {
             let runs;
             (runs, payload) = compact::remaining_runs(entry, records, messages)?;
@@ -439,12 +440,14 @@ impl Head {
         let whole = [(0, self.messages)];
         let mut runs = self.remaining_runs.as_deref().unwrap_or(&whole).iter();
         let stored = runs.clone().map(|(_, count)| count).sum();
-        let (mut nth, mut end) = (0, 0);
+        let mut nth = 0;
+        let mut end = 0;
         self.layout.read(&entry[self.payload..], stored, |row| {
             if nth >= end
                 && let Some((first, count)) = runs.next()
             {
-                (nth, end) = (*first, first + count);
+                nth = *first;
+                end = first + count;
             }
             visit(nth, row);
             nth = nth.saturating_add(row.span());

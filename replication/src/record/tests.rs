@@ -72,7 +72,8 @@ fn an_entry_round_trips() {
 /// These bytes are part of storage formats 1 and 2.
 #[test]
 fn a_table_has_the_bytes_of_earlier_releases_and_is_used_only_if_nothing_is_lost() {
-    let (bare, position) = (Message::bare("x".into(), "k".into(), "pp".into(), "b".into()), Position::default());
+    let bare = Message::bare("x".into(), "k".into(), "pp".into(), "b".into());
+    let position = Position::default();
     let sealed = Message { envelope: Envelope::default().encode(), ..bare.clone() };
     let bytes = Entry::encode(Layout::Table, position, Offset(0), 0, &[], std::slice::from_ref(&sealed));
     assert_eq!((bytes[KIND], &bytes[FIXED..]), (2, &b"\x01\x01\x02\0\0\0\x01\0\0\0xkppb"[..]));

@@ -48,7 +48,8 @@ impl Replica {
     /// The entries that readers must fetch from the bucket. No entry before its start can be read or is needed.
     #[must_use]
     pub fn offloaded(&self) -> Range<Index> {
-        let (base, local) = (self.base().index, self.local_base());
+        let base = self.base().index;
+        let local = self.local_base();
         let archive = self.archive().filter(|_| local > base);
         archive.map_or(base, |archive| archive.base().clamp(base, local)).next()..local.next()
     }
@@ -111,7 +112,8 @@ impl Replica {
     /// Encodes the committed state for the bucket. `None` unless [`Self::may_archive`].
     #[must_use]
     pub fn archive_checkpoint(&self, clock: Clock) -> Option<(ArchivedCheckpoint, Bytes)> {
-        let (state, log) = (self.queue_state(), &self.state.log);
+        let state = self.queue_state();
+        let log = &self.state.log;
         let needed = state.live().first().map_or(self.commit().next(), |first| self.locate(Offset(first)));
         // Replicas locate offsets differently, and the next leader must not need what this one lets expire.
         let needed = self.archive().and_then(|it| it.checkpoint).map_or(needed, |last| needed.max(last.needed));

@@ -340,7 +340,8 @@ impl Replica {
 
     /// Whether its derived state comes from its own log alone (§5.3).
     pub(crate) fn is_complete(&self) -> bool {
-        let (log, applied) = (&self.state.log, self.queue_state().applied().index);
+        let log = &self.state.log;
+        let applied = self.queue_state().applied().index;
         log.is_complete() && applied >= log.completion().at.index
     }
 }

@@ -32,8 +32,11 @@ fn restarted(assignment: Event) -> Harness {
 }
 
 fn replace(mirror: &mut Harness, index: u64, commit: u64, proven: Option<bool>) -> Vec<Action> {
-    let (epoch, commit, unclean) = (Epoch(2), Index(commit), Position::default());
-    let (prev, entries) = (at(1, index - 1), vec![start(index)]);
+    let epoch = Epoch(2);
+    let commit = Index(commit);
+    let unclean = Position::default();
+    let prev = at(1, index - 1);
+    let entries = vec![start(index)];
     mirror.receive_from(
         process(B),
         MirrorMessage::Append { epoch, version: LATEST_VERSION, prev, commit, unclean, proven, entries },
@@ -107,7 +110,10 @@ fn a_marker_of_an_old_unclean_election_does_not_justify_a_truncation() {
     let Event::Assigned(mut assignment) = assigned(2, 2, process(B), &[A, B], 1) else { unreachable!() };
     Arc::make_mut(&mut assignment).unclean = Epoch(1);
     let mut mirror = restarted(Event::Assigned(assignment));
-    let (epoch, commit, prev, proven) = (Epoch(2), Index(0), at(0, 0), Some(false));
+    let epoch = Epoch(2);
+    let commit = Index(0);
+    let prev = at(0, 0);
+    let proven = Some(false);
     let message = MirrorMessage::Append {
         epoch,
         version: LATEST_VERSION,
@@ -126,7 +132,9 @@ fn a_checkpoint_sets_committed_entries_aside_that_its_log_lacks() {
     let mut leader = Harness::with(Recovery::empty(QueueId(1)), Settings { checkpoint_entries: 1, ..unbatched() });
     leader.step(assigned(2, 2, process(A), &[A], 1));
     leader.persist();
-    let (last, committed, history) = (at(1, 4), at(1, 3), vec![at(1, 1)]);
+    let last = at(1, 4);
+    let committed = at(1, 3);
+    let history = vec![at(1, 1)];
     let report =
         MirrorMessage::Diverged { epoch: Epoch(2), last, base: Index(0), committed, left_behind: false, history };
     let install = leader.receive_from(process(C), report).into_iter().find_map(|action| match action {
@@ -147,7 +155,9 @@ fn a_leader_that_lacks_a_committed_entry_steps_down_as_lost() {
         Arc::make_mut(&mut assignment).unclean = Epoch(unclean);
         let mut leader = Harness::empty();
         leader.step(Event::Assigned(assignment));
-        let (last, committed, history) = (at(1, 4), at(1, 3), vec![at(1, 1)]);
+        let last = at(1, 4);
+        let committed = at(1, 3);
+        let history = vec![at(1, 1)];
         let report =
             MirrorMessage::Diverged { epoch: Epoch(2), last, base: Index(0), committed, left_behind: false, history };
         let actions = leader.receive_from(process(B), report);

@@ -384,7 +384,8 @@ fn a_short_queue_takes_early_checkpoints() {
         for sequence in 1..=1_500 {
             let (_, message) = message(sequence);
             let messages = vec![(sequence, Message { body: vec![0; 128].into(), ..message })];
-            let (floor, prev) = (sequence, sequence - 1);
+            let floor = sequence;
+            let prev = sequence - 1;
             actions.extend(harness.propose(Proposal::Publish {
                 session: session(),
                 floor,

@@ -215,7 +215,8 @@ fn diverged(actions: &[Action]) -> bool {
 fn invalid_event((kind, a, b, c): (u8, u64, u64, u64)) -> Event {
     // Numbers at both ends of their range.
     let number = |n: u64| if n > 12 { u64::MAX - (n - 12) } else { n };
-    let (epoch, index) = (Epoch(number(a)), Index(number(b)));
+    let epoch = Epoch(number(a));
+    let index = Index(number(b));
     let message = match kind % 9 {
         0 => MirrorMessage::Append {
             epoch,
@@ -256,7 +257,9 @@ proptest::proptest! {
     fn invalid_messages_leave_the_replica_consistent(messages in proptest::collection::vec((0u8..9, 0u64..16, 0u64..16, 0u64..16), 0..40)) {
         let mut harness = Harness::leader(&[A, B], 1);
         for (nth, message) in messages.into_iter().enumerate() {
-            let (epoch, commit, was_leading) = (harness.replica.known_epoch(), harness.replica.commit(), harness.replica.is_leading());
+            let epoch = harness.replica.known_epoch();
+            let commit = harness.replica.commit();
+            let was_leading = harness.replica.is_leading();
             harness.step(invalid_event(message));
             harness.propose(publish(1, nth as u64, &[nth as u64 + 1]));
             harness.pass(300_000);

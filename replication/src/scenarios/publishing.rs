@@ -307,7 +307,8 @@ fn a_stored_log_leads_to_the_same_state() {
         recovery.state_at_end()
     };
     leader.persist();
-    let (here, there) = (leader.replica.queue_state(), read(&log).unwrap());
+    let here = leader.replica.queue_state();
+    let there = read(&log).unwrap();
     assert_eq!((there.live(), there.next_offset(), there.applied()), (here.live(), here.next_offset(), here.applied()));
     assert!(there.counts().eq(here.counts()));
     *log.last_mut().unwrap() = Bytes::from_static(b"damaged");

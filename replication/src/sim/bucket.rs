@@ -48,7 +48,9 @@ impl Bucket {
         if oracle.position(replica.commit()) != Some(state.applied()) || !disk.is_sound() || !disk.is_idle() {
             return Ok(0);
         }
-        let (offloaded, mut reads, mut unread) = (replica.offloaded(), 0, Index(0));
+        let offloaded = replica.offloaded();
+        let mut reads = 0;
+        let mut unread = Index(0);
         for (index, original) in (1..=replica.commit().0).map(Index).zip(oracle.log()) {
             let mut offsets = record::offsets(original).map_err(malformed)?;
             let Some(offset) = offsets.find(|offset| oracle.is_needed(*offset)) else { continue };

@@ -136,7 +136,8 @@ impl Catalog {
             let rest = |set: &BTreeSet<Member>| -> BTreeSet<_> {
                 set.iter().copied().filter(|member| *member != process.member()).collect()
             };
-            let (isr, eligible) = (rest(&next.isr), rest(&next.eligible));
+            let isr = rest(&next.isr);
+            let eligible = rest(&next.eligible);
             if damage.lost && !(isr.is_empty() && eligible.is_empty()) {
                 set_isr(next, if isr.is_empty() { eligible } else { isr });
                 next.eligible.remove(&process.member());
@@ -199,7 +200,8 @@ impl Catalog {
         };
         let offers = now.offers.iter().filter(|(process, _)| may(process));
         let (leader, end) = offers.max_by_key(|(_, end)| **end)?;
-        let (leader, end) = (*leader, *end);
+        let leader = *leader;
+        let end = *end;
         self.change(|next| {
             next.predecessor = None;
             next.leader = Some(leader);

@@ -20,7 +20,8 @@ use crate::types::{Boot, Epoch, Index, QueueId};
 /// Whether a stored entry is a form of the original one, or a merged entry that includes it.
 pub(super) fn stands_for(stored: &Bytes, original: &Bytes) -> bool {
     let includes = || {
-        let (merged, position) = (record::position(stored).ok()?, record::position(original).ok()?);
+        let merged = record::position(stored).ok()?;
+        let position = record::position(original).ok()?;
         Some(merged.epoch == position.epoch && record::covers(stored, position.index))
     };
     if record::is_merged(stored) { includes() == Some(true) } else { record::is_same(stored, original) }
@@ -259,7 +260,8 @@ impl Disk {
             return Err("as another one".to_owned());
         }
         let gone = |entry| record::gone(entry).map_err(|error| error.to_string());
-        let (lost, missed) = (gone(&entry)?, RangeSet::from_iter(gone(&before)?));
+        let lost = gone(&entry)?;
+        let missed = RangeSet::from_iter(gone(&before)?);
         let live = |offset: &u64| known.queue_state().live().contains(*offset) && !missed.contains(*offset);
         match lost.into_iter().flatten().find(live) {
             Some(offset) => Err(format!("without {offset}, which the checkpoint has as live")),

@@ -121,7 +121,8 @@ fn merged(seed: u64) -> History {
 }
 
 fn fault(plan: Plan, nodes: u64, rng: &mut Rng) -> Fault {
-    let (node, other) = (rng.below(nodes) as usize, rng.below(nodes) as usize);
+    let node = rng.below(nodes) as usize;
+    let other = rng.below(nodes) as usize;
     match rng.below(12) {
         0 | 1 if plan == Plan::Memory && rng.permille(300) => Fault::Stop(node),
         0 | 1 => Fault::Crash(node),

@@ -80,7 +80,8 @@ impl SimulatedPublisher {
     pub(super) fn reopen(&mut self) -> Session {
         let over = self.session;
         self.session.opened += 1;
-        (self.next, self.last) = (1, 0);
+        self.next = 1;
+        self.last = 0;
         over
     }
 }

@@ -159,7 +159,8 @@ fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> 
     let mut db = rebuild::open_database(data, &tuning, open)?;
     let found = db.latest_sequence_number();
     let vouched = SyncedSequence::open(&data.join("vouched"))?;
-    let (found_vouched, confirmed) = (vouched.sequence(), vouched.confirmed());
+    let found_vouched = vouched.sequence();
+    let confirmed = vouched.confirmed();
     let directory = data.join("segments");
     let was_used = found_vouched > 0 || files::list(&directory)?.iter().any(|file| files::has_extension(file, "seg"));
     let identity = identity::establish(&db, data, &options.node, was_used)?;

@@ -38,7 +38,8 @@ pub(crate) fn has_extension(file: &Path, extension: &str) -> bool {
 /// Rejects a directory that RocksDB would damage further, and evicts the files that RocksDB recovers from the page
 /// cache.
 pub(crate) fn prepare_recovery(data: &Path) -> Result<(), StoreError> {
-    let (database, segments) = (list(&data.join("db"))?, list(&data.join("segments"))?);
+    let database = list(&data.join("db"))?;
+    let segments = list(&data.join("segments"))?;
     let is_manifest =
         |file: &Path| file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"MANIFEST"));
     let mut has_data = false;

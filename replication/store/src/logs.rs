@@ -87,7 +87,8 @@ impl LogStore for Database {
     }
 
     fn read(&self, queue: QueueId, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, StoreError> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let reader = self.logs.scan(queue, first, |_, entry| {
             bytes += if entry.is_empty() { DAMAGED_BYTES } else { entry.len() };
             entries.push(entry);
@@ -219,7 +220,8 @@ impl Logs {
 
 /// Loads the extent of each log: the start from its record, and the end from its last key.
 pub(crate) fn load_extents(db: &DB) -> Result<FxHashMap<QueueId, Extent>, StoreError> {
-    let (view, mut extents) = (View::new(db), FxHashMap::default());
+    let view = View::new(db);
+    let mut extents = FxHashMap::default();
     scan_meta(db, |queue, kind, value| {
         let extent: &mut Extent = extents.entry(queue).or_default();
         if kind == FIRST {

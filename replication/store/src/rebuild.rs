@@ -69,7 +69,8 @@ pub(crate) fn open_database(
 
 /// Rebuilds the tables after a [`request`], or finishes an interrupted rebuild. Nothing else may use the database.
 pub(crate) fn run(db: &mut DB, data: &Path, options: impl Fn(&str) -> Options) -> Result<(), StoreError> {
-    let (due, complete) = (data.join(DUE), data.join(COMPLETE));
+    let due = data.join(DUE);
+    let complete = data.join(COMPLETE);
     if !complete.is_dir() {
         // Replayed frames must not depend on the write-ahead log; see `open_database`.
         db.flush_cf(column(db, META)?)?;
@@ -121,7 +122,8 @@ fn copy(db: &DB, data: &Path, family: &'static str, options: &Options) -> Result
 fn copy_logs(db: &DB, data: &Path, tables: &mut Tables<'_>) -> Result<(), StoreError> {
     let mut extents: Vec<_> = load_extents(db)?.into_iter().collect();
     extents.sort_unstable_by_key(|(queue, _)| *queue);
-    let (view, mut damaged) = (View::new(db), BTreeSet::new());
+    let view = View::new(db);
+    let mut damaged = BTreeSet::new();
     for (queue, extent) in extents {
         view.walk(queue, extent.first..extent.next, |index, stored| {
             if let Stored::Unreadable(error) = stored {

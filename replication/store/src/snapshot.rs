@@ -53,7 +53,8 @@ impl StoreSnapshot<'_> {
     /// # Errors
     /// If the disk fails, or a record is damaged.
     pub fn queue(&self, queue: QueueId) -> Result<Option<QueueSnapshot>, StoreError> {
-        let (checkpoint, first) = (self.view.checkpoint(queue)?, self.view.first(queue)?);
+        let checkpoint = self.view.checkpoint(queue)?;
+        let first = self.view.first(queue)?;
         if checkpoint.is_none() && first.is_none() {
             return Ok(None);
         }

@@ -86,7 +86,8 @@ impl<'a> View<'a> {
         indexes: Range<u64>,
         mut visit: impl FnMut(Index, Stored<'_>) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
-        let (mut next, end) = (indexes.start, indexes.end);
+        let mut next = indexes.start;
+        let end = indexes.end;
         let mut merged = self.merged(queue)?;
         while next < end {
             let mut options = ReadOptions::default();
@@ -186,12 +187,16 @@ impl<'a> View<'a> {
 /// The first index from `first` on for which `holds` is false, provided that it is false for all later ones. `None`
 /// if there is no such index.
 fn search(first: u64, holds: impl Fn(u64) -> Result<bool, StoreError>) -> Result<Option<u64>, StoreError> {
-    let (mut low, mut high, mut step) = (first, first, 1);
+    let mut low = first;
+    let mut high = first;
+    let mut step = 1;
     while holds(high)? {
         if step >= MAX_ENTRIES {
             return Ok(None);
         }
-        (low, high, step) = (high + 1, high.saturating_add(step), step * 2);
+        low = high + 1;
+        high = high.saturating_add(step);
+        step = step * 2;
     }
     while low < high {
         let middle = low + (high - low) / 2;

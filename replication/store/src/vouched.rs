@@ -45,7 +45,8 @@ impl SyncedSequence {
         let sequence = match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => {
                 let number = u128::from_be_bytes(bytes);
-                let (sequence, complement) = ((number >> 64) as u64, number as u64);
+                let sequence = (number >> 64) as u64;
+                let complement = number as u64;
                 if sequence != !complement {
                     return Err(StoreError::Identity("the file 'vouched' is damaged"));
                 }

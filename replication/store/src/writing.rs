@@ -166,7 +166,8 @@ impl Logs {
             } else {
                 self.db.write(batch)?;
             }
-            (writer.unframed, writer.is_unsynced) = (sequence, !sync);
+            writer.unframed = sequence;
+            writer.is_unsynced = !sync;
         }
         let mut extents = self.extents.write();
         for (queue, change) in changed {

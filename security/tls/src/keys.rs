@@ -82,7 +82,8 @@ pub fn identity(certificate: &Path, key_file: &Path, password: Option<&str>) -> 
     if position == Some(0) || identity.keys_match().is_ok() {
         return Ok(identity);
     }
-    let (certificate, key_file) = (certificate.display(), key_file.display());
+    let certificate = certificate.display();
+    let key_file = key_file.display();
     Err(invalid(match position {
         Some(_) => format!("{certificate} is in the wrong order: the certificate for {key_file} must come first"),
         None => format!("the key in {key_file} does not match the certificate in {certificate}"),

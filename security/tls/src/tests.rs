@@ -105,7 +105,8 @@ async fn a_v1_certificate_is_served() {
 
 #[tokio::test]
 async fn a_v1_client_certificate_needs_the_signature_of_a_ca_and_its_own_key() {
-    let (server, root) = (verifying("root.pem", None), fixture("root.pem"));
+    let server = verifying("root.pem", None);
+    let root = fixture("root.pem");
     let other_key =
         rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der().try_into().unwrap();
     let other_key = ring::sign::any_supported_type(&other_key).unwrap();

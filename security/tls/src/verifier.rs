@@ -55,7 +55,8 @@ pub(crate) struct ClientVerifier {
 
 impl ClientVerifier {
     pub(crate) fn new(store: RootCertStore, of: &ClientAuthorities, provider: Arc<CryptoProvider>) -> io::Result<Self> {
-        let (authorities, algorithms) = (Arc::new(store), provider.signature_verification_algorithms);
+        let authorities = Arc::new(store);
+        let algorithms = provider.signature_verification_algorithms;
         let chains = WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities), provider).build();
         let depth = of.depth.map_or(usize::MAX, usize::from);
         Ok(Self { chains: chains.map_err(invalid)?, authorities, algorithms, required: of.required, depth })

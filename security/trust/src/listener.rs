@@ -62,7 +62,8 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                 // Its socket is closed then.
                 let _ = slowest.await;
             }
-            let (taken, trust) = (taken.clone(), trust.clone());
+            let taken = taken.clone();
+            let trust = trust.clone();
             handshakes.push_back(tokio::spawn(warren_tasks::isolated(async move {
                 if let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, authenticate(stream, from, &keys, &trust)).await {
                     let _ = taken.send(Ok(stream)).await;
@@ -150,7 +151,9 @@ mod tests {
     #[tokio::test]
     async fn only_trusted_nodes_are_let_in() {
         let none = Trust::everybody();
-        let (a, b, a_or_none) = (trust("a", false), trust("b", false), trust("a", true));
+        let a = trust("a", false);
+        let b = trust("b", false);
+        let a_or_none = trust("a", true);
         for (ours, theirs, received) in [
             (&none, &none, Some(false)),
             (&a, &a, Some(true)),
@@ -179,7 +182,8 @@ mod tests {
         };
         // A node without a secret answers with the settings of HTTP/2.
         for (answer, expected) in [(&[][..], None), (&[0, 0, 0, 4, 0, 0, 0, 0, 0], Some(AuthFailure::NoSecret))] {
-            let (ours, to) = (trust("a", false), address.to_string());
+            let ours = trust("a", false);
+            let to = address.to_string();
             let peer = async {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 stream.read_u8().await.unwrap();
@@ -204,7 +208,8 @@ mod tests {
         // The paused clock stands still while a blocking task runs, so no idle connection times out.
         let (_running, ended) = std::sync::mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || ended.recv_timeout(Duration::from_secs(60)));
-        let (listener, ours) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), trust("a", false));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let ours = trust("a", false);
         let address = listener.local_addr().unwrap().to_string();
         let mut connections = connections(listener, ours.clone());
         let mut idle = Vec::new();

@@ -8,14 +8,19 @@ from proton.handlers import MessagingHandler
 from proton.reactor import Container
 from proton.utils import BlockingConnection
 
-PORT, QUEUE, BEFORE, AFTER = sys.argv[1], f"/queues/{sys.argv[2]}", int(sys.argv[3]), int(sys.argv[3])
-URL, OPTIONS = f"amqp://guest:guest@127.0.0.1:{PORT}", {"allowed_mechs": "PLAIN"}
+PORT = sys.argv[1]
+QUEUE = f"/queues/{sys.argv[2]}"
+BEFORE = int(sys.argv[3])
+AFTER = int(sys.argv[3])
+URL = f"amqp://guest:guest@127.0.0.1:{PORT}"
+OPTIONS = {"allowed_mechs": "PLAIN"}
 WINDOW = 50
 
 
 def request_and_response():
     connection = BlockingConnection(URL, timeout=60, heartbeat=120, **OPTIONS)
-    requests, replies = connection.create_receiver("proton-requests"), connection.create_receiver(None, dynamic=True)
+    requests = connection.create_receiver("proton-requests")
+    replies = connection.create_receiver(None, dynamic=True)
     body = {"large": "x" * 300_000}
     connection.create_sender("proton-requests").send(Message(body=body, reply_to=replies.remote_source.address))
     request = requests.receive()
@@ -28,7 +33,10 @@ def request_and_response():
 class Load(MessagingHandler):
     def __init__(self):
         super().__init__(prefetch=WINDOW)
-        self.sent, self.accepted, self.total, self.received = 0, 0, None, set()
+        self.sent = 0
+        self.accepted = 0
+        self.total = None
+        self.received = set()
 
     def on_start(self, event):
         self.connection = event.container.connect(URL, reconnect=False, **OPTIONS)

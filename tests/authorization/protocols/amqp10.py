@@ -24,9 +24,13 @@ from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
 
 SOURCES = "broker/protocols/amqp10/src"
 FORBIDDEN, NOT_FOUND, INVALID = (f"detach amqp:{it}" for it in ("unauthorized-access", "not-found", "invalid-field"))
-REJECTED, ROLLED_BACK = "rejected amqp:unauthorized-access", "rejected amqp:transaction:rollback"
-DEFAULT_EXCHANGE, GENERATED, SUBSCRIPTION = write("amq.default"), "amq.gen-*", "jms.durable.sub|test"
-TOPIC_WRITE, TOPIC_READ = topic(write, "amq.topic", "k"), topic(read, "amq.topic", "k")
+REJECTED = "rejected amqp:unauthorized-access"
+ROLLED_BACK = "rejected amqp:transaction:rollback"
+DEFAULT_EXCHANGE = write("amq.default")
+GENERATED = "amq.gen-*"
+SUBSCRIPTION = "jms.durable.sub|test"
+TOPIC_WRITE = topic(write, "amq.topic", "k")
+TOPIC_READ = topic(read, "amq.topic", "k")
 
 
 def operations(_) -> set[str]:
@@ -159,11 +163,15 @@ def by_key(exchange: str, key: str = "k") -> list:
     return write(exchange) + write(exchange, key=key, error=REJECTED)
 
 
-to_queue, from_queue, relay = sender("/queues/q"), receiver("/queues/q"), sender(None)
-delivered, transaction = once(receive(from_queue)), once(lambda t: jms.Transaction(client(t)))
+to_queue = sender("/queues/q")
+from_queue = receiver("/queues/q")
+relay = sender(None)
+delivered = once(receive(from_queue))
+transaction = once(lambda t: jms.Transaction(client(t)))
 durable = receiver("k", "topic", durable=2, attach={"name": "sub"})
 FIRST = wire.symbolic({"rabbitmq:stream-offset-spec": wire.Described("rabbitmq:stream-offset-spec", "first")})
-TO_QUEUE, TO_EXCHANGE = {"source": "x", "destination_queue": "q"}, {"source": "x", "destination_exchange": "y"}
+TO_QUEUE = {"source": "x", "destination_queue": "q"}
+TO_EXCHANGE = {"source": "x", "destination_exchange": "y"}
 NEW_KEY = {"binding_key": "new", "arguments": {}}
 
 ROWS = [

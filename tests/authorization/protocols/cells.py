@@ -36,7 +36,8 @@ class Cell(NamedTuple):
             tenant.populate()
             for step in self.row.given:
                 step(tenant)
-            before, caller = self.state(tenant), tenant
+            before = self.state(tenant)
+            caller = tenant
             if self.granted is not None:
                 tenant.permit(self.granted)
             elif self.missing:

@@ -32,9 +32,12 @@ from tests.authorization.protocols.row import (
 )
 from tests.authorization.protocols.tenant import PAYLOAD, USER
 
-FORBIDDEN_TOPIC, UNKNOWN_TOPIC = "TOPIC_AUTHORIZATION_FAILED", "UNKNOWN_TOPIC_OR_PARTITION"
-UNKNOWN_ID, UNKNOWN_MEMBER = "UNKNOWN_TOPIC_ID", "UNKNOWN_MEMBER_ID"
-UNKNOWN_GROUP, UNKNOWN_PRODUCER = "GROUP_ID_NOT_FOUND", "INVALID_PRODUCER_ID_MAPPING"
+FORBIDDEN_TOPIC = "TOPIC_AUTHORIZATION_FAILED"
+UNKNOWN_TOPIC = "UNKNOWN_TOPIC_OR_PARTITION"
+UNKNOWN_ID = "UNKNOWN_TOPIC_ID"
+UNKNOWN_MEMBER = "UNKNOWN_MEMBER_ID"
+UNKNOWN_GROUP = "GROUP_ID_NOT_FOUND"
+UNKNOWN_PRODUCER = "INVALID_PRODUCER_ID_MAPPING"
 GROUP = read("g", error="GROUP_AUTHORIZATION_FAILED")
 GROUP_ADMIN = configure("g", error="GROUP_AUTHORIZATION_FAILED")
 TRANSACTION = write("t", error="TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
@@ -45,7 +48,8 @@ row = functools.partial(Row, refused=FORBIDDEN_TOPIC)
 
 
 def operations(t) -> set[str]:
-    response, names = k.guest(t).call(k.KEYS["ApiVersions"], 0, b""), {key: name for name, key in k.KEYS.items()}
+    response = k.guest(t).call(k.KEYS["ApiVersions"], 0, b"")
+    names = {key: name for name, key in k.KEYS.items()}
     # ApiVersions does not list Warren's own API.
     return {names.get(key, f"API {key}") for key, _, _ in struct.iter_unpack(">hhh", response[6:])} | {"ImportRecords"}
 
@@ -82,10 +86,12 @@ def delete_group(t) -> None:
     require(not t.http("GET", "stream/$/s/tracking")["offsets"], "offset kept")
 
 
-commit, join_consumer = k.commit("s"), k.join_consumer(ONE + compact(b"missing"), END)
+commit = k.commit("s")
+join_consumer = k.join_consumer(ONE + compact(b"missing"), END)
 # A group without members exists only for the users who may read one of its streams.
 TWO_OFFSETS = (commit, k.commit("ss"))
-MEMBER, OPEN_TRANSACTION = (k.join, k.sync), (k.init_transactions, k.add_partitions)
+MEMBER = (k.join, k.sync)
+OPEN_TRANSACTION = (k.init_transactions, k.add_partitions)
 
 ROWS = [
     row("SaslHandshake, SaslAuthenticate", ACCESS, k.client, OK, refused="SASL_AUTHENTICATION_FAILED"),

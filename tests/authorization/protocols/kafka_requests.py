@@ -8,7 +8,8 @@ from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER, VERBS
 from tests.kafka import flexible, wire
 from tests.support.cluster import NotYet, eventually
 
-string, array = wire.string, wire.array
+string = wire.string
+array = wire.array
 
 KEYS = {name: int(key) for name, key in declared("proto/kafka/src/messages/*.rs", r"api!\((\w+) = (\d+)")}
 ERRORS = {int(code): name for name, code in declared("proto/kafka/src/error_code.rs", r"(\w+): Self = Self\((.+)\)")}
@@ -16,7 +17,8 @@ RETRIABLE = {"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_C
              "LEADER_NOT_AVAILABLE", "NOT_LEADER_OR_FOLLOWER", "NOT_ENOUGH_REPLICAS"}
 G, T, S = map(string, "gts")
 # In flexible versions: no tagged fields, or a null string or array; and the length of an array with one element.
-END, ONE = b"\0", b"\2"
+END = b"\0"
+ONE = b"\2"
 # Longer than any cell, so that no member or transaction expires.
 TIMEOUT = struct.pack(">i", 600_000)
 OFFSET = struct.pack(">q", 1) + string("note")
@@ -145,7 +147,8 @@ def admin(method: str, *arguments):
 
 def as_policymaker(t):
     """A connection of a user who has the tag `policymaker`, and the permissions of the user under test."""
-    name, permissions = f"{t.vhost}-policymaker", t.http("GET", f"permissions/$/{USER}")
+    name = f"{t.vhost}-policymaker"
+    permissions = t.http("GET", f"permissions/$/{USER}")
     t.http("PUT", f"users/{name}", {"password": PASSWORD, "tags": "policymaker"})
     t.callback(t.http, "DELETE", f"users/{name}")
     t.http("PUT", f"permissions/$/{name}", {verb: permissions[verb] for verb in VERBS})
@@ -181,7 +184,8 @@ def join(t) -> None:
     rest = call("JoinGroup", 1, G + TIMEOUT + TIMEOUT + string("") + protocols, 0)(t)
     # The only member is the leader, whose ID follows the name of the protocol.
     leader = rest.split(string("range"), 1)[1]
-    t.notes["generation"], t.notes["member"] = rest[2:6], leader[:2 + int.from_bytes(leader[:2])]
+    t.notes["generation"] = rest[2:6]
+    t.notes["member"] = leader[:2 + int.from_bytes(leader[:2])]
 
 
 def member(notes) -> bytes:

@@ -25,9 +25,14 @@ from tests.stomp import wire
 Kind = packets.Kind
 
 FROM_SERVER = {"CONNACK", "SUBACK", "UNSUBACK", "PINGRESP"}
-CLOSED, NOT_AUTHORIZED, PROTOCOL_ERROR = "closed", 0x87, 0x82
-QUEUE, SHARED, GROUP_QUEUE = "mqtt-subscription-cqos1", "$share/group/k", "mqtt-shared-group/k"
-PUBLISH, SUBSCRIBE = topic(write, "amq.topic", "k"), topic(read, "amq.topic", "k")
+CLOSED = "closed"
+NOT_AUTHORIZED = 0x87
+PROTOCOL_ERROR = 0x82
+QUEUE = "mqtt-subscription-cqos1"
+SHARED = "$share/group/k"
+GROUP_QUEUE = "mqtt-shared-group/k"
+PUBLISH = topic(write, "amq.topic", "k")
+SUBSCRIBE = topic(read, "amq.topic", "k")
 WILL = {"topic": "k", "payload": PAYLOAD, "qos": 1, "retain": True}
 
 
@@ -102,7 +107,8 @@ def rows(version: int) -> list[Row]:
     rejected = NOT_AUTHORIZED if is_v5 else 5
     clean = functools.partial(connect, version=version)
     resume = functools.partial(clean, clean=False, session_expiry=600)
-    session, with_will = once(resume), once(functools.partial(clean, will=WILL))
+    session = once(resume)
+    with_will = once(functools.partial(clean, will=WILL))
 
     def row(name: str, *arguments, refused=NOT_AUTHORIZED if is_v5 else CLOSED, **options) -> Row:
         operations, _, variant = name.removesuffix(")").partition(" (")

@@ -10,7 +10,8 @@ from tests.stomp import wire
 FROM_SERVER = {"CONNECTED", "MESSAGE", "RECEIPT", "ERROR"}
 WITH_DESTINATION = {"SEND", "SUBSCRIBE"}
 NOT_FOUND = "not_found"
-DEFAULT_EXCHANGE, OWN_QUEUE = write("amq.default"), everything("stomp-subscription-*")
+DEFAULT_EXCHANGE = write("amq.default")
+OWN_QUEUE = everything("stomp-subscription-*")
 DURABLE = {"durable": "true", "auto_delete": "false"}
 
 row = functools.partial(Row, refused="access_refused")
@@ -81,8 +82,10 @@ def staged(destination: str):
     return step
 
 
-begin, commit = frame("BEGIN", transaction="t"), frame("COMMIT", transaction="t")
-NO_TRANSACTION, NO_SUBSCRIPTION = "Bad transaction", "No subscription found"
+begin = frame("BEGIN", transaction="t")
+commit = frame("COMMIT", transaction="t")
+NO_TRANSACTION = "Bad transaction"
+NO_SUBSCRIPTION = "No subscription found"
 
 ROWS = [
     *(row(command, ACCESS, functools.partial(connect, command=command), OK, refused="Bad CONNECT")

@@ -9,10 +9,18 @@ from tests.authorization.protocols.tenant import PASSWORD, PAYLOAD, USER
 from tests.stream import wire
 from tests.support.cluster import eventually
 
-u8, u16, u64 = wire.u8, wire.u16, wire.u64
+u8 = wire.u8
+u16 = wire.u16
+u64 = wire.u64
 
 FROM_SERVER = {"PublishConfirm", "PublishError", "Deliver", "MetadataUpdate"}
-NO_STREAM, NO_SUBSCRIPTION, UNAVAILABLE, VHOST_REFUSED, REFUSED, NO_PUBLISHER, NO_OFFSET = 2, 4, 6, 12, 16, 18, 19
+NO_STREAM = 2
+NO_SUBSCRIPTION = 4
+UNAVAILABLE = 6
+VHOST_REFUSED = 12
+REFUSED = 16
+NO_PUBLISHER = 18
+NO_OFFSET = 19
 
 row = functools.partial(Row, refused=REFUSED)
 

@@ -7,7 +7,8 @@ import re
 from tests.authorization.api import Endpoint, Request
 from tests.authorization.protocols.row import ACCESS, Need
 
-USER, PASSWORD = "app", "secret"
+USER = "app"
+PASSWORD = "secret"
 VERBS = ("configure", "write", "read")
 EVERYTHING = dict.fromkeys(VERBS, ".*")
 TOPIC_EXCHANGES = ("amq.topic", "x")
@@ -44,8 +45,11 @@ class Tenant(contextlib.ExitStack):
 
     def __init__(self, api: Endpoint, ports: dict[str, int]):
         super().__init__()
-        self.api, self.ports, self.vhost = api, ports, f"tenant-{next(NUMBERS)}"
-        self.results, self.notes = {}, {}
+        self.api = api
+        self.ports = ports
+        self.vhost = f"tenant-{next(NUMBERS)}"
+        self.results = {}
+        self.notes = {}
         self.http("PUT", "vhosts/$", {})
         self.callback(self.http, "DELETE", "vhosts/$")
         for user in ("guest", USER):

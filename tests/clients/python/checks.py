@@ -9,7 +9,9 @@ class Checks:
     """Accepts messages until each number has arrived."""
 
     def __init__(self, count: int):
-        self.count, self.seen, self.twice = count, set(), 0
+        self.count = count
+        self.seen = set()
+        self.twice = 0
 
     def took(self, content, content_type, message_id, header, redelivered) -> bool:
         number = int(header)

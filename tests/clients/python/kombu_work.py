@@ -17,7 +17,8 @@ def publish(uri: str, queue: str, count: int) -> None:
 
 
 def consume(uri: str, queue: str, count: int) -> None:
-    checks, done = Checks(count), False
+    checks = Checks(count)
+    done = False
 
     def took(message) -> None:
         nonlocal done

@@ -5,7 +5,9 @@ from tests.conformance.trial import Trial, case
 
 @case(alone=True)
 def told_and_held(t: Trial):
-    publisher, consumer, old = t.channel(0, confirm=True), t.channel(1), t.channel(1, confirm=True, properties={})
+    publisher = t.channel(0, confirm=True)
+    consumer = t.channel(1)
+    old = t.channel(1, confirm=True, properties={})
     queue = t.queue(publisher)
     t.put(publisher, queue, "before")
     try:

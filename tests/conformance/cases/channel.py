@@ -54,7 +54,8 @@ def methods_after_a_channel_error_are_ignored(t: Trial):
 @case
 def other_channels_go_on(t: Trial):
     peer = t.connect()
-    one, other = peer.channel(), peer.channel()
+    one = peer.channel()
+    other = peer.channel()
     yield "one closes", one.call("queue.declare", queue=t.name("no"), passive=True)
     yield "other works", other.call("basic.qos", prefetch_count=3)
 
@@ -208,7 +209,8 @@ def many_channels(t: Trial):
 @case
 def content_of_two_channels_interleaved(t: Trial):
     peer = t.connect()
-    one, other = peer.channel(), peer.channel()
+    one = peer.channel()
+    other = peer.channel()
     queue = t.queue(one)
     for channel in (one, other):
         channel.call("confirm.select")

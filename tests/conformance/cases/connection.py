@@ -329,7 +329,8 @@ def connections_are_closed_when_the_vhost_is_full(t: Trial):
 
 @case
 def a_virtual_host_has_its_own_names(t: Trial):
-    here, there = t.channel(), t.channel(vhost="other")
+    here = t.channel()
+    there = t.channel(vhost="other")
     queue = t.queue(here)
     yield "not known there", there.call("queue.declare", queue=queue, passive=True)
 

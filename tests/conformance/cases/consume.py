@@ -206,7 +206,8 @@ def consumer_priority_wrong(t: Trial):
 @case
 def exclusive(t: Trial):
     _, queue = t.filled()
-    one, other = t.channel(), t.channel()
+    one = t.channel()
+    other = t.channel()
     yield "exclusive", one.call("basic.consume", queue=queue, consumer_tag="one", exclusive=True)
     yield "another", other.call("basic.consume", queue=queue, consumer_tag="other")
     yield "another exclusive", t.channel().call("basic.consume", queue=queue, consumer_tag="other", exclusive=True)
@@ -233,7 +234,8 @@ def getting_beside_an_exclusive_consumer(t: Trial):
 @case
 def single_active_consumer(t: Trial):
     channel, queue = t.filled(arguments={"x-single-active-consumer": True})
-    one, two = t.channel(), t.channel()
+    one = t.channel()
+    two = t.channel()
     one.call("basic.consume", queue=queue, consumer_tag="one")
     two.call("basic.consume", queue=queue, consumer_tag="two")
     t.put(channel, queue, "a", "b")

@@ -96,7 +96,8 @@ def purged_or_deleted_is_not_dead(t: Trial):
 @case
 def keeps_its_key(t: Trial):
     channel = t.channel(confirm=True)
-    exchange, dead = t.exchange(channel, kind="topic"), t.queue(channel, "dead")
+    exchange = t.exchange(channel, kind="topic")
+    dead = t.queue(channel, "dead")
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
     channel.call("queue.bind", queue=dead, exchange=exchange, routing_key="#")
     channel.call("queue.bind", queue=queue, exchange="amq.direct", routing_key=t.name("key"))
@@ -126,7 +127,8 @@ def to_nowhere(t: Trial):
 @case
 def by_way_of_an_alternate_exchange(t: Trial):
     channel = t.channel(confirm=True)
-    spare, dead = t.exchange(channel, "spare", "fanout"), t.queue(channel, "dead")
+    spare = t.exchange(channel, "spare", "fanout")
+    dead = t.queue(channel, "dead")
     exchange = t.exchange(channel, arguments={"alternate-exchange": spare})
     channel.call("queue.bind", queue=dead, exchange=spare)
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
@@ -161,7 +163,8 @@ def through_two_queues(t: Trial):
 @case
 def in_a_circle_by_expiry_is_dropped(t: Trial):
     channel = t.channel(confirm=True)
-    one, other = t.name("one"), t.name("other")
+    one = t.name("one")
+    other = t.name("other")
     for name, next in ((one, other), (other, one)):
         channel.call("queue.declare", queue=name, durable=True, arguments={
             "x-dead-letter-exchange": "", "x-dead-letter-routing-key": next, "x-message-ttl": 100})
@@ -175,7 +178,8 @@ def in_a_circle_by_expiry_is_dropped(t: Trial):
 @case
 def in_a_circle_by_rejection_goes_on(t: Trial):
     channel = t.channel(confirm=True)
-    one, other = t.name("one"), t.name("other")
+    one = t.name("one")
+    other = t.name("other")
     channel.call("queue.declare", queue=one, durable=True, arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": other})
     channel.call("queue.declare", queue=other, durable=True, arguments={
         "x-dead-letter-exchange": "", "x-dead-letter-routing-key": one, "x-message-ttl": 100})
@@ -198,7 +202,8 @@ def to_itself_by_expiry(t: Trial):
 @case
 def with_cc(t: Trial):
     channel = t.channel(confirm=True)
-    exchange, dead = t.exchange(channel, kind="fanout"), t.queue(channel, "dead")
+    exchange = t.exchange(channel, kind="fanout")
+    dead = t.queue(channel, "dead")
     channel.call("queue.bind", queue=dead, exchange=exchange)
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
     t.put(channel, queue, "a", headers={"CC": [t.name("one")], "BCC": [t.name("other")]})
@@ -211,7 +216,8 @@ def with_bcc_that_is_routed_by_again(t: Trial):
     channel = t.channel(confirm=True)
     exchange = t.exchange(channel, kind="direct")
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": exchange})
-    blind, shown = t.queue(channel, "blind"), t.queue(channel, "shown")
+    blind = t.queue(channel, "blind")
+    shown = t.queue(channel, "shown")
     for dead, key in ((blind, "b"), (shown, "c")):
         channel.call("queue.bind", queue=dead, exchange=exchange, routing_key=key)
     t.put(channel, queue, "a", headers={"CC": ["c"], "BCC": ["b"], "n": 1})

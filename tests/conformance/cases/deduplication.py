@@ -7,7 +7,8 @@ ONCE = {"x-cache-size": 1000}
 
 def once(t: Trial, base="x", arguments=None) -> tuple:
     channel = t.channel(confirm=True)
-    exchange, queue = t.exchange(channel, base, "x-message-deduplication", ONCE | (arguments or {})), t.queue(channel, f"q-{base}")
+    exchange = t.exchange(channel, base, "x-message-deduplication", ONCE | (arguments or {}))
+    queue = t.queue(channel, f"q-{base}")
     channel.call("queue.bind", queue=queue, exchange=exchange, routing_key="any")
     return channel, exchange, queue
 
@@ -56,7 +57,9 @@ def of_each_exchange(t: Trial):
 @case(expected={"behind another exchange": ["a"], "before another": ["a"]})
 def among_others(t: Trial):
     channel, exchange, queue = once(t)
-    before, behind, last = t.exchange(channel, "before", "fanout"), t.exchange(channel, "behind", "fanout"), t.queue(channel, "last")
+    before = t.exchange(channel, "before", "fanout")
+    behind = t.exchange(channel, "behind", "fanout")
+    last = t.queue(channel, "last")
     channel.call("exchange.bind", source=before, destination=exchange)
     channel.call("exchange.bind", source=exchange, destination=behind)
     channel.call("queue.bind", queue=last, exchange=behind)

@@ -7,7 +7,8 @@ from tests.conformance.trial import Trial, case
 
 def delaying(t: Trial, kind="direct") -> tuple:
     channel = t.channel(confirm=True)
-    exchange, queue = t.exchange(channel, kind="x-delayed-message", arguments={"x-delayed-type": kind}), t.queue(channel)
+    exchange = t.exchange(channel, kind="x-delayed-message", arguments={"x-delayed-type": kind})
+    queue = t.queue(channel)
     channel.call("queue.bind", queue=queue, exchange=exchange, routing_key="k")
     return channel, exchange, queue
 

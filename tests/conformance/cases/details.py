@@ -10,7 +10,8 @@ def leader_locators(t: Trial):
             ("stream", "x-queue-leader-locator", ("client-local", "balanced", "random", "least-leaders", "other")),
             ("classic", "x-queue-master-locator", ("client-local", "min-masters", "random"))):
         for name in names:
-            queue, arguments = t.name(f"{kind} {name}"), {"x-queue-type": kind, key: name}
+            queue = t.name(f"{kind} {name}")
+            arguments = {"x-queue-type": kind, key: name}
             for again in ("", " again"):
                 yield f"{kind} {name}{again}", t.channel().call("queue.declare", queue=queue, durable=True, arguments=arguments)
 

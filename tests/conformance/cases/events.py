@@ -45,7 +45,8 @@ def happened(t: Trial, heard, about: str, count: int) -> list:
 @case(alone=True)
 def topology(t: Trial):
     heard = listener(t, "amq.rabbitmq.event")
-    channel, name = t.channel(), t.name("thing")
+    channel = t.channel()
+    name = t.name("thing")
     channel.call("exchange.declare", exchange=name, type="topic", durable=True, arguments={"alternate-exchange": "amq.fanout"})
     yield "an exchange is made", happened(t, heard, name, 1)
     channel.call("queue.declare", queue=name, durable=True, arguments={"x-max-length": 5, "x-overflow": "drop-head"})
@@ -91,7 +92,8 @@ def people_and_rules(t: Trial):
 
 @case(alone=True)
 def logins(t: Trial):
-    heard, name = listener(t, "amq.rabbitmq.event"), user(t, "app", "").split(":")[0]
+    heard = listener(t, "amq.rabbitmq.event")
+    name = user(t, "app", "").split(":")[0]
     t.raw().open(user=name, password="wrong")
     failed = happened(t, heard, name, 3)
     yield "a wrong password", [
@@ -119,7 +121,8 @@ def copies_of_all_messages(t: Trial):
     t.ask("PUT", f"/api/permissions/{name}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
     heard, queue = listener(t, "amq.rabbitmq.trace", vhost=name)
     channel = t.channel(confirm=True, vhost=name)
-    one, exchange = t.queue(channel, "one"), t.exchange(channel, kind="fanout")
+    one = t.queue(channel, "one")
+    exchange = t.exchange(channel, kind="fanout")
     channel.call("queue.bind", queue=one, exchange=exchange)
     t.put(channel, "before", "x", exchange=exchange)
     t.ask("PUT", f"/api/vhosts/{name}", {"tracing": True})
@@ -159,7 +162,8 @@ def where_is_my_message(t: Trial):
     name = vhost(t)
     t.ask("PUT", f"/api/permissions/{name}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
     channel = t.channel(confirm=True, vhost=name)
-    one, dead = t.queue(channel, "one", {"x-dead-letter-exchange": "amq.fanout"}), t.queue(channel, "dead")
+    one = t.queue(channel, "one", {"x-dead-letter-exchange": "amq.fanout"})
+    dead = t.queue(channel, "dead")
     channel.call("queue.bind", queue=dead, exchange="amq.fanout")
 
     def way(message: str, node=0, queue=None) -> list:

@@ -84,7 +84,8 @@ def delete(t: Trial):
 @case
 def delete_if_unused(t: Trial):
     channel = t.channel()
-    name, queue = t.exchange(channel), t.queue(channel)
+    name = t.exchange(channel)
+    queue = t.queue(channel)
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="k")
     yield "used", channel.call("exchange.delete", exchange=name, if_unused=True)
     channel.open()
@@ -95,7 +96,8 @@ def delete_if_unused(t: Trial):
 @case
 def delete_if_unused_as_destination(t: Trial):
     channel = t.channel()
-    name, source = t.exchange(channel), t.exchange(channel, "source")
+    name = t.exchange(channel)
+    source = t.exchange(channel, "source")
     channel.call("exchange.bind", destination=name, source=source, routing_key="k")
     yield "only a destination", channel.call("exchange.delete", exchange=name, if_unused=True)
 
@@ -103,7 +105,8 @@ def delete_if_unused_as_destination(t: Trial):
 @case
 def auto_delete(t: Trial):
     channel = t.channel()
-    name, queue = t.exchange(channel, auto_delete=True), t.queue(channel)
+    name = t.exchange(channel, auto_delete=True)
+    queue = t.queue(channel)
     yield "before any binding", channel.call("exchange.declare", exchange=name, passive=True)
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="a")
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="b")
@@ -116,7 +119,8 @@ def auto_delete(t: Trial):
 @case
 def auto_delete_when_the_queue_goes(t: Trial):
     channel = t.channel()
-    name, queue = t.exchange(channel, auto_delete=True), t.queue(channel)
+    name = t.exchange(channel, auto_delete=True)
+    queue = t.queue(channel)
     channel.call("queue.bind", queue=queue, exchange=name)
     channel.call("queue.delete", queue=queue)
     yield "gone", channel.call("exchange.declare", exchange=name, passive=True)
@@ -125,7 +129,9 @@ def auto_delete_when_the_queue_goes(t: Trial):
 @case
 def auto_delete_along_a_chain(t: Trial):
     channel = t.channel()
-    first, second, queue = t.exchange(channel, "a", auto_delete=True), t.exchange(channel, "b", auto_delete=True), t.queue(channel)
+    first = t.exchange(channel, "a", auto_delete=True)
+    second = t.exchange(channel, "b", auto_delete=True)
+    queue = t.queue(channel)
     channel.call("exchange.bind", source=first, destination=second)
     channel.call("queue.bind", queue=queue, exchange=second)
     channel.call("queue.delete", queue=queue)
@@ -136,7 +142,9 @@ def auto_delete_along_a_chain(t: Trial):
 @case
 def internal(t: Trial):
     channel = t.channel(confirm=True)
-    inner, outer, queue = t.exchange(channel, internal=True), t.exchange(channel, "outer"), t.queue(channel)
+    inner = t.exchange(channel, internal=True)
+    outer = t.exchange(channel, "outer")
+    queue = t.queue(channel)
     channel.call("exchange.bind", source=outer, destination=inner, routing_key="k")
     channel.call("queue.bind", queue=queue, exchange=inner, routing_key="k")
     t.put(channel, "k", "through", exchange=outer)
@@ -148,7 +156,8 @@ def internal(t: Trial):
 @case
 def the_default_exchange_is_not_bound(t: Trial):
     channel = t.channel()
-    queue, name = t.queue(channel), t.exchange(channel)
+    queue = t.queue(channel)
+    name = t.exchange(channel)
     yield "queue.bind", t.channel().call("queue.bind", queue=queue, exchange="", routing_key="x")
     yield "queue.unbind", t.channel().call("queue.unbind", queue=queue, exchange="", routing_key=queue)
     yield "as source", t.channel().call("exchange.bind", source="", destination=name, routing_key="x")
@@ -159,7 +168,8 @@ def the_default_exchange_is_not_bound(t: Trial):
 @case
 def bind_what_is_not_there(t: Trial):
     channel = t.channel()
-    queue, name = t.queue(channel), t.exchange(channel)
+    queue = t.queue(channel)
+    name = t.exchange(channel)
     for label, method, how in [
             ("no exchange", "queue.bind", {"queue": queue, "exchange": t.name("none")}),
             ("no queue", "queue.bind", {"queue": t.name("none"), "exchange": name}),
@@ -177,7 +187,8 @@ def bind_what_is_not_there(t: Trial):
 @case
 def bind_twice_is_once(t: Trial):
     channel = t.channel(confirm=True)
-    queue, name = t.queue(channel), t.exchange(channel)
+    queue = t.queue(channel)
+    name = t.exchange(channel)
     for _ in range(2):
         yield "bind", channel.call("queue.bind", queue=queue, exchange=name, routing_key="k")
     t.put(channel, "k", "once", exchange=name)
@@ -190,7 +201,8 @@ def bind_twice_is_once(t: Trial):
 @case
 def bindings_with_other_arguments_are_others(t: Trial):
     channel = t.channel(confirm=True)
-    queue, name = t.queue(channel), t.exchange(channel)
+    queue = t.queue(channel)
+    name = t.exchange(channel)
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="k", arguments={"a": 1})
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="k", arguments={"a": 2})
     t.put(channel, "k", "m", exchange=name)
@@ -234,7 +246,10 @@ def fanout_in_order(t: Trial):
 @case
 def exchange_to_exchange(t: Trial):
     channel = t.channel(confirm=True)
-    source, middle, last, queue = t.exchange(channel, "s", "topic"), t.exchange(channel, "m", "fanout"), t.exchange(channel, "l"), t.queue(channel)
+    source = t.exchange(channel, "s", "topic")
+    middle = t.exchange(channel, "m", "fanout")
+    last = t.exchange(channel, "l")
+    queue = t.queue(channel)
     yield "bind", channel.call("exchange.bind", source=source, destination=middle, routing_key="a.#")
     channel.call("exchange.bind", source=middle, destination=last)
     channel.call("queue.bind", queue=queue, exchange=last, routing_key="a.b")
@@ -250,7 +265,9 @@ def exchange_to_exchange(t: Trial):
 @case
 def exchanges_in_a_circle(t: Trial):
     channel = t.channel(confirm=True)
-    one, other, queue = t.exchange(channel, "one", "fanout"), t.exchange(channel, "other", "fanout"), t.queue(channel)
+    one = t.exchange(channel, "one", "fanout")
+    other = t.exchange(channel, "other", "fanout")
+    queue = t.queue(channel)
     channel.call("exchange.bind", source=one, destination=other)
     channel.call("exchange.bind", source=other, destination=one)
     channel.call("exchange.bind", source=one, destination=one)
@@ -262,7 +279,8 @@ def exchanges_in_a_circle(t: Trial):
 @case
 def no_wait(t: Trial):
     channel = t.channel(confirm=True)
-    name, queue = t.name("x"), t.queue(channel)
+    name = t.name("x")
+    queue = t.queue(channel)
     channel.send("exchange.declare", exchange=name, type="fanout", durable=True, nowait=True)
     channel.send("exchange.declare", exchange=f"{name}-2", type="fanout", durable=True, nowait=True)
     channel.send("exchange.bind", source=name, destination=f"{name}-2", nowait=True)
@@ -279,7 +297,8 @@ def no_wait(t: Trial):
 @case
 def a_transient_exchange(t: Trial):
     channel = t.channel(confirm=True)
-    name, queue = t.exchange(channel, durable=False), t.queue(channel)
+    name = t.exchange(channel, durable=False)
+    queue = t.queue(channel)
     yield "bind a durable queue", channel.call("queue.bind", queue=queue, exchange=name, routing_key="k")
     t.put(channel, "k", "m", exchange=name)
     yield "messages", t.bodies(channel, queue)
@@ -288,7 +307,8 @@ def a_transient_exchange(t: Trial):
 @case
 def deleting_an_exchange_with_bindings(t: Trial):
     channel = t.channel(confirm=True)
-    name, queue = t.exchange(channel), t.queue(channel)
+    name = t.exchange(channel)
+    queue = t.queue(channel)
     channel.call("queue.bind", queue=queue, exchange=name, routing_key="k")
     channel.call("exchange.delete", exchange=name)
     t.exchange(channel)

@@ -137,7 +137,8 @@ def many_at_once(t: Trial):
 
 @case
 def a_waiting_consumer_gets_them(t: Trial):
-    channel, consumer = t.channel(confirm=True), t.channel()
+    channel = t.channel(confirm=True)
+    consumer = t.channel()
     queue = t.queue(channel, arguments={"x-max-length": 1})
     consumer.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     t.put(channel, queue, *"abc")
@@ -147,7 +148,8 @@ def a_waiting_consumer_gets_them(t: Trial):
 @case(recent=True)
 def burst_to_an_idle_consumer(t: Trial):
     for kind in ("classic", "quorum"):
-        worker, publisher = t.channel(), t.channel()
+        worker = t.channel()
+        publisher = t.channel()
         queue = t.queue(worker, kind, {"x-queue-type": kind, "x-max-length": 10, "x-overflow": "reject-publish"})
         worker.call("basic.qos", prefetch_count=1000)
         worker.call("basic.consume", queue=queue, consumer_tag="c")

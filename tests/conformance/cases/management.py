@@ -111,8 +111,10 @@ def users(t: Trial):
 
 @case
 def permissions(t: Trial):
-    at, one = vhost(t), user(t, "u", "").split(":")[0]
-    path, every = f"/api/permissions/{at}/{one}", {"configure": ".*", "write": "^a", "read": ""}
+    at = vhost(t)
+    one = user(t, "u", "").split(":")[0]
+    path = f"/api/permissions/{at}/{one}"
+    every = {"configure": ".*", "write": "^a", "read": ""}
     yield "none", t.ask("GET", path)
     yield "set", t.ask("PUT", path, every)
     yield "set again", t.ask("PUT", path, every)
@@ -123,7 +125,8 @@ def permissions(t: Trial):
     yield "nobody", t.ask("PUT", f"/api/permissions/{at}/{t.name('nobody')}", every)
     yield "taken", t.ask("DELETE", path)
     yield "taken again", t.ask("DELETE", path)
-    path, topics = f"/api/topic-permissions/{at}/{one}", {"exchange": "amq.topic", "write": "^a", "read": ".*"}
+    path = f"/api/topic-permissions/{at}/{one}"
+    topics = {"exchange": "amq.topic", "write": "^a", "read": ".*"}
     yield "topics", t.ask("PUT", path, topics)
     yield "topics again", t.ask("PUT", path, topics)
     yield "topics shown", t.ask("GET", path)
@@ -180,7 +183,8 @@ def queues(t: Trial):
 def messages(t: Trial):
     at = vhost(t)
     t.ask("PUT", f"/api/queues/{at}/q", {"durable": True})
-    publish, take = f"/api/exchanges/{at}/amq.default/publish", f"/api/queues/{at}/q/get"
+    publish = f"/api/exchanges/{at}/amq.default/publish"
+    take = f"/api/queues/{at}/q/get"
     message = {"properties": {}, "routing_key": "q", "payload": "one", "payload_encoding": "string"}
     one = {"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"}
     yield "published", t.ask("POST", publish, message)
@@ -230,7 +234,8 @@ def bindings(t: Trial):
 def policies(t: Trial):
     at = vhost(t)
     for kind in ("policies", "operator-policies"):
-        path, policy = f"/api/{kind}/{at}/p", {"pattern": "^q", "definition": {"max-length": 10}}
+        path = f"/api/{kind}/{at}/p"
+        policy = {"pattern": "^q", "definition": {"max-length": 10}}
         yield f"{kind}: made", t.ask("PUT", path, policy)
         yield f"{kind}: changed", t.ask("PUT", path, policy | {"priority": 5, "apply-to": "queues"})
         yield f"{kind}: shown", t.ask("GET", path)
@@ -279,7 +284,8 @@ def parameters_and_limits(t: Trial):
 @case
 def tags(t: Trial):
     """The visibility and the permitted operations for each user."""
-    at, other = vhost(t), vhost(t)
+    at = vhost(t)
+    other = vhost(t)
     t.ask("PUT", f"/api/queues/{at}/q", {"durable": True})
     t.ask("PUT", f"/api/queues/{other}/q", {"durable": True})
     policy = {"pattern": "x", "definition": {"max-length": 1}}
@@ -402,8 +408,10 @@ def rows(t: Trial):
 @case
 def sole_consumers(t: Trial):
     """A queue's sole consumer, and the consumers that are waiting."""
-    first, second = t.channel(), t.channel()
-    single, own = t.name("single"), t.name("own")
+    first = t.channel()
+    second = t.channel()
+    single = t.name("single")
+    own = t.name("own")
     first.call("queue.declare", queue=single, arguments={"x-single-active-consumer": True})
     first.call("queue.declare", queue=own)
     first.call("basic.consume", queue=single, consumer_tag="first")

@@ -35,8 +35,10 @@ def await_notices(t: Trial, queue: str, count: int) -> list:
 })
 def outcomes(t: Trial):
     channel = t.channel(confirm=True)
-    heard, dead = t.queue(channel, "heard"), t.queue(channel, "dead")
-    queue, short = t.queue(channel), t.queue(channel, "short", {"x-max-length": 1, "x-message-ttl": 300})
+    heard = t.queue(channel, "heard")
+    dead = t.queue(channel, "dead")
+    queue = t.queue(channel)
+    short = t.queue(channel, "short", {"x-max-length": 1, "x-message-ttl": 300})
     dying = t.queue(channel, "dying", {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
     channel.call("queue.bind", queue=queue, exchange="amq.topic", routing_key=queue)
 

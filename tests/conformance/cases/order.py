@@ -30,7 +30,8 @@ def got(channel, queue: str) -> str:
 @case
 def auto_delete_queue_declared_again(t: Trial):
     def turn(number: int, leave) -> list:
-        channel, queue = t.channel(), t.name(f"{leave.__name__}-{number}")
+        channel = t.channel()
+        queue = t.name(f"{leave.__name__}-{number}")
         channel.call("queue.declare", queue=queue, auto_delete=True)
         channel.call("basic.consume", queue=queue, consumer_tag="c")
         leave(channel)
@@ -212,7 +213,8 @@ def deleted_before_its_consumers_are_told(t: Trial):
 @case
 def taking_away_what_has_gone(t: Trial):
     channel = t.channel()
-    queue, exchange = t.queue(channel), t.exchange(channel)
+    queue = t.queue(channel)
+    exchange = t.exchange(channel)
     for name in ("queue.delete", "queue.unbind", "exchange.delete"):
         channel.call("queue.bind", queue=queue, exchange=exchange, routing_key="k")
         for other in [t.channel() for _ in range(3)]:
@@ -224,9 +226,11 @@ def taking_away_what_has_gone(t: Trial):
 
 @case
 def queue_deleted_before_the_commit(t: Trial):
-    channel, other = t.channel(), t.channel()
+    channel = t.channel()
+    other = t.channel()
     channel.call("tx.select")
-    gone, stays = t.queue(other, "gone"), t.queue(other, "stays")
+    gone = t.queue(other, "gone")
+    stays = t.queue(other, "stays")
     channel.publish("", gone, "to nobody", mandatory=True)
     channel.publish("", stays, "kept", mandatory=True)
     channel.call("basic.qos")
@@ -254,7 +258,8 @@ def returns_of_a_commit(t: Trial):
 @case
 def channel_prefetch_and_no_ack(t: Trial):
     channel = t.channel()
-    queue, other = t.queue(channel, "acked"), t.queue(channel, "not-acked")
+    queue = t.queue(channel, "acked")
+    other = t.queue(channel, "not-acked")
     channel.call("basic.qos", prefetch_count=1, **{"global": True})
     channel.call("basic.consume", queue=queue, consumer_tag="acks")
     channel.publish("", queue, "held")

@@ -6,7 +6,8 @@ from tests.conformance.trial import Trial, case
 @case
 def of_queues(t: Trial):
     guest = t.channel()
-    mine, theirs = t.queue(guest, "limited-q"), t.queue(guest, "other")
+    mine = t.queue(guest, "limited-q")
+    theirs = t.queue(guest, "other")
     user = {"user": "limited", "password": "limited"}
     yield "declare", t.channel(**user).call("queue.declare", queue=t.name("limited-new"))
     yield "declare another", t.channel(**user).call("queue.declare", queue=t.name("new"))
@@ -22,7 +23,9 @@ def of_queues(t: Trial):
 @case
 def of_exchanges(t: Trial):
     guest = t.channel()
-    mine, theirs, queue = t.exchange(guest, "limited-x"), t.exchange(guest, "x"), t.queue(guest, "limited-q")
+    mine = t.exchange(guest, "limited-x")
+    theirs = t.exchange(guest, "x")
+    queue = t.queue(guest, "limited-q")
     user = {"user": "limited", "password": "limited"}
     yield "declare", t.channel(**user).call("exchange.declare", exchange=t.name("limited-new"), type="direct")
     yield "declare another", t.channel(**user).call("exchange.declare", exchange=t.name("new"), type="direct")

@@ -47,7 +47,8 @@ def apply_to_a_queue_type(t: Trial):
 
 @case
 def queue_limits_do_not_apply_to_streams(t: Trial):
-    channel, streams = t.channel(confirm=True), {}
+    channel = t.channel(confirm=True)
+    streams = {}
     for label, definition in (("max-length", {"max-length": 1}), ("message-ttl", {"message-ttl": 1}), ("expires", {"expires": 500}),
                               ("overflow", {"max-length": 1, "overflow": "reject-publish"})):
         t.policy(t.name(label), definition)
@@ -80,7 +81,8 @@ def expiry_of_zero(t: Trial):
 
 @case(recent=True)
 def imported_with_a_key_of_another_type(t: Trial):
-    channel, policies = t.channel(), []
+    channel = t.channel()
+    policies = []
     for key in ("dead-letter-strategy", "delivery-limit", "max-age", "max-in-memory-length", "message-ttl", "queue-mode",
                 "queue-version", "stream-max-segment-size-bytes", "target-group-size"):
         policies.append({"name": t.name(key), "pattern": f"^{key} .*{t.mark}", "priority": 1, "definition": {key: KEYS[key]}})

@@ -45,7 +45,8 @@ def from_a_transaction(t: Trial):
     t.ask("PUT", f"/api/permissions/{name}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
     channel = t.channel(confirm=True, vhost=name)
     prepared, checks, orders = (t.queue(channel, base) for base in ("prepared", "checks", "orders"))
-    exchange, held = t.exchange(channel, kind="topic"), f"{prepared}.held"
+    exchange = t.exchange(channel, kind="topic")
+    held = f"{prepared}.held"
     channel.call("queue.bind", queue=orders, exchange=exchange, routing_key="eu.#")
     apply(t, POLICY.format(vhost=name, exchange=exchange, checks=checks, seconds=t.pace))
     t.later.append(lambda: apply(t, "policy = []"))

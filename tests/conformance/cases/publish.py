@@ -46,7 +46,8 @@ def all_properties_and_types(t: Trial):
 
 @case
 def all_properties_and_types_to_a_consumer(t: Trial):
-    channel, consumer = t.channel(confirm=True), t.channel()
+    channel = t.channel(confirm=True)
+    consumer = t.channel()
     queue = t.queue(channel)
     consumer.call("basic.consume", queue=queue, consumer_tag="c", no_ack=True)
     t.put(channel, queue, "body", headers=EVERY_TYPE, **ALL)
@@ -78,7 +79,8 @@ def odd_delivery_modes(t: Trial):
 
 
 def sized(t: Trial, size: int):
-    channel, consumer = t.channel(confirm=True), t.channel()
+    channel = t.channel(confirm=True)
+    consumer = t.channel()
     queue = t.queue(channel, str(size))
     body = (b"0123456789abcdef" * (size // 16 + 1))[:size]
     channel.publish("", queue, body, delivery_mode=2)
@@ -247,7 +249,8 @@ def cc_of_odd_kinds(t: Trial):
 @case
 def cc_with_an_exchange(t: Trial):
     channel = t.channel(confirm=True)
-    exchange, queues = t.exchange(channel, kind="topic"), [t.queue(channel, base) for base in ("a", "b")]
+    exchange = t.exchange(channel, kind="topic")
+    queues = [t.queue(channel, base) for base in ("a", "b")]
     channel.call("queue.bind", queue=queues[0], exchange=exchange, routing_key="a.#")
     channel.call("queue.bind", queue=queues[1], exchange=exchange, routing_key="b.#")
     channel.publish(exchange, "none", "m", mandatory=True, headers={"CC": ["a.x", "b.x", "b.y"]})
@@ -264,7 +267,8 @@ def returned_with_bcc(t: Trial):
 
 @case
 def order_across_two_queues(t: Trial):
-    channel, consumer = t.channel(confirm=True), t.channel()
+    channel = t.channel(confirm=True)
+    consumer = t.channel()
     queues = [t.queue(channel, base) for base in ("a", "b")]
     for number in range(50):
         channel.publish("", queues[number % 2], str(number))
@@ -276,7 +280,8 @@ def order_across_two_queues(t: Trial):
 @case
 def long_routing_key(t: Trial):
     channel = t.channel(confirm=True)
-    exchange, queue = t.exchange(channel, kind="fanout"), t.queue(channel)
+    exchange = t.exchange(channel, kind="fanout")
+    queue = t.queue(channel)
     channel.call("queue.bind", queue=queue, exchange=exchange)
     t.put(channel, "k" * 255, "m", exchange=exchange)
     yield "message", t.drain(channel, queue)

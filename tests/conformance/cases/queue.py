@@ -196,7 +196,8 @@ def exclusive_from_another_connection(t: Trial):
 
 @case
 def exclusive_takes_messages_from_anybody(t: Trial):
-    owner, other = t.channel(), t.channel(confirm=True)
+    owner = t.channel()
+    other = t.channel(confirm=True)
     name = t.queue(owner, exclusive=True, durable=False)
     yield "publish", t.put(other, name, "hello")
     yield "message", t.bodies(owner, name)
@@ -204,7 +205,8 @@ def exclusive_takes_messages_from_anybody(t: Trial):
 
 @case
 def exclusive_goes_with_its_connection(t: Trial):
-    owner, _other = t.channel(), t.channel()
+    owner = t.channel()
+    _other = t.channel()
     for how in ("closed", "dropped"):
         name = t.queue(owner, how, exclusive=True, durable=False)
         if how == "closed":

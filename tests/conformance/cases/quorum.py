@@ -62,7 +62,8 @@ def returned_before_high_priority(t: Trial):
 @case
 def consumer_priorities(t: Trial):
     channel, queue = quorum(t)
-    low, high = consumer(t, queue, 1), consumer(t, queue, 5, prefetch=2)
+    low = consumer(t, queue, 1)
+    high = consumer(t, queue, 5, prefetch=2)
     t.put(channel, queue, *"abcd")
     yield "high, up to its prefetch", bodies(high.take(2))
     yield "low", bodies(low.take(2))
@@ -74,7 +75,8 @@ def single_active_consumer_by_priority(t: Trial):
     low = consumer(t, queue, 1)
     t.put(channel, queue, "a")
     yield "the first consumer is active", bodies(low.take(1))
-    middle, high = consumer(t, queue, 3), consumer(t, queue, 5)
+    middle = consumer(t, queue, 3)
+    high = consumer(t, queue, 5)
     t.put(channel, queue, "b")
     yield "no deliveries before the acknowledgement", [bodies(one.quiet()) for one in (low, middle, high)]
     low.send("basic.ack", delivery_tag=1)

@@ -14,7 +14,8 @@ class Admin:
     """The tool in a virtual host of its own."""
 
     def __init__(self, t: Trial):
-        self.t, self.vhost = t, t.name("v")
+        self.t = t
+        self.vhost = t.name("v")
         t.later.append(lambda: self("delete", "vhost", f"name={self.vhost}"))
 
     def begin(self) -> "Admin":
@@ -38,7 +39,9 @@ class Admin:
 
 @case
 def declared_and_deleted(t: Trial):
-    admin, user, at = Admin(t), t.name("u"), f"vhost={t.name('v')}"
+    admin = Admin(t)
+    user = t.name("u")
+    at = f"vhost={t.name('v')}"
     may = ["configure=.*", "write=.*", "read=.*"]
     for line in (["vhost", f"name={admin.vhost}"], ["permission", at, "user=guest", *may], ["user", f"name={user}", "password=p", "tags=monitoring"],
                  ["permission", at, f"user={user}", *may], ["exchange", "name=x", "type=topic"],

@@ -7,7 +7,8 @@ REPLIES = "amq.rabbitmq.reply-to"
 
 @case
 def there_and_back(t: Trial):
-    client, server = t.channel(), t.channel()
+    client = t.channel()
+    server = t.channel()
     queue = t.queue(server)
     server.call("basic.consume", queue=queue, consumer_tag="server", no_ack=True)
     yield "consume", client.call("basic.consume", queue=REPLIES, consumer_tag="replies", no_ack=True)
@@ -51,7 +52,8 @@ def declared(t: Trial):
 
 @case
 def is_the_client_there(t: Trial):
-    client, server = t.channel(), t.channel()
+    client = t.channel()
+    server = t.channel()
     queue = t.queue(server)
     client.call("basic.consume", queue=REPLIES, consumer_tag="replies", no_ack=True)
     client.publish("", queue, "x", reply_to=REPLIES)
@@ -67,7 +69,8 @@ def is_the_client_there(t: Trial):
 
 @case
 def answer_to_one_that_is_gone(t: Trial):
-    client, server = t.channel(), t.channel(confirm=True)
+    client = t.channel()
+    server = t.channel(confirm=True)
     queue = t.queue(server)
     client.call("basic.consume", queue=REPLIES, consumer_tag="replies", no_ack=True)
     client.publish("", queue, "x", reply_to=REPLIES)
@@ -81,7 +84,8 @@ def answer_to_one_that_is_gone(t: Trial):
 
 @case
 def answer_with_confirm(t: Trial):
-    client, server = t.channel(), t.channel(confirm=True)
+    client = t.channel()
+    server = t.channel(confirm=True)
     queue = t.queue(server)
     client.call("basic.consume", queue=REPLIES, consumer_tag="replies", no_ack=True)
     client.publish("", queue, "x", reply_to=REPLIES)
@@ -110,7 +114,8 @@ def other_methods(t: Trial):
 
 @case
 def by_ordinary_queues(t: Trial):
-    client, server = t.channel(), t.channel()
+    client = t.channel()
+    server = t.channel()
     requests = t.queue(server)
     answers = client.call("queue.declare", exclusive=True).queue
     client.call("basic.consume", queue=answers, consumer_tag="answers", no_ack=True)

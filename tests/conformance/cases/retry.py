@@ -27,7 +27,8 @@ def rests_longer_each_time(t: Trial):
         "x-queue-type": "quorum", "x-delivery-limit": 2, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": parked,
         "x-delayed-retry-type": "all", "x-delayed-retry-min": int(PAUSE * t.pace * 1000)})
     t.put(channel, queue, "m")
-    pauses, counted = [], []
+    pauses = []
+    counted = []
     for times in range(3):
         event, took = held(t, channel, queue)
         pauses += ["long enough" if took >= PAUSE * times else took] if times else []
@@ -42,7 +43,8 @@ def rests_longer_each_time(t: Trial):
 
 @case(expected={"recovered": "basic.get-ok", "of a closed channel": "basic.get-ok", "by the policy": "basic.get-empty"})
 def only_what_a_client_returns_rests(t: Trial):
-    channel, name = t.channel(confirm=True), t.name("lazy")
+    channel = t.channel(confirm=True)
+    name = t.name("lazy")
     t.ask("PUT", f"/api/policies/%2F/{name}", {"pattern": f"^{name}$", "definition": {"delayed-retry-min": 600_000}})
     t.later.append(lambda: t.ask("DELETE", f"/api/policies/%2F/{name}"))
     queue = t.queue(channel, "lazy")
@@ -80,7 +82,8 @@ def checked(t: Trial):
 })
 def back_from_a_parking_queue(t: Trial):
     channel = t.channel(confirm=True)
-    parked, other = t.queue(channel, "parked"), t.queue(channel, "other")
+    parked = t.queue(channel, "parked")
+    other = t.queue(channel, "other")
     queue = t.queue(channel, arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": parked})
 
     def die():

@@ -41,7 +41,8 @@ def topic_words_that_are_no_wildcards(t: Trial):
 @case
 def topic_after_unbinding(t: Trial):
     channel = t.channel(confirm=True)
-    exchange, queue = t.exchange(channel, kind="topic"), t.queue(channel)
+    exchange = t.exchange(channel, kind="topic")
+    queue = t.queue(channel)
     for key in ("a.#", "a.*.c", "#"):
         channel.call("queue.bind", queue=queue, exchange=exchange, routing_key=key)
     for key in ("#", "a.#", "a.*.c"):
@@ -110,7 +111,8 @@ def headers_ignore_the_key(t: Trial):
 def headers_x_match_wrong(t: Trial):
     for label, value in [("some", "some"), ("a number", 1), ("upper case", "ALL"), ("nothing", None)]:
         channel = t.channel()
-        exchange, queue = t.exchange(channel, f"x {label}", "headers"), t.queue(channel, f"q {label}")
+        exchange = t.exchange(channel, f"x {label}", "headers")
+        queue = t.queue(channel, f"q {label}")
         yield label, channel.call("queue.bind", queue=queue, exchange=exchange, arguments={"x-match": value, "a": 1})
 
 
@@ -153,7 +155,8 @@ def alternate_exchange_is_not_there(t: Trial):
 @case
 def alternate_exchanges_in_a_circle(t: Trial):
     channel = t.channel(confirm=True)
-    one, other = t.name("one"), t.name("other")
+    one = t.name("one")
+    other = t.name("other")
     for name, next in ((one, other), (other, one)):
         channel.call("exchange.declare", exchange=name, type="direct", durable=True, arguments={"alternate-exchange": next})
     channel.publish(one, "k", "m", mandatory=True)
@@ -170,7 +173,8 @@ def alternate_exchange_wrong(t: Trial):
 @case
 def alternate_exchange_is_internal(t: Trial):
     channel = t.channel(confirm=True)
-    inner, queue = t.exchange(channel, "inner", "fanout", internal=True), t.queue(channel)
+    inner = t.exchange(channel, "inner", "fanout", internal=True)
+    queue = t.queue(channel)
     first = t.exchange(channel, "first", "direct", {"alternate-exchange": inner})
     channel.call("queue.bind", queue=queue, exchange=inner)
     channel.publish(first, "k", "m", mandatory=True)
@@ -181,7 +185,8 @@ def alternate_exchange_is_internal(t: Trial):
 @case
 def alternate_exchange_of_one_bound_to(t: Trial):
     channel = t.channel(confirm=True)
-    spare, queue = t.exchange(channel, "spare", "fanout"), t.queue(channel)
+    spare = t.exchange(channel, "spare", "fanout")
+    queue = t.queue(channel)
     inner = t.exchange(channel, "inner", "direct", {"alternate-exchange": spare})
     outer = t.exchange(channel, "outer", "fanout")
     channel.call("exchange.bind", source=outer, destination=inner)
@@ -213,7 +218,8 @@ def consistent_hash(t: Trial):
 def consistent_hash_weights(t: Trial):
     for label, weight in [("word", "heavy"), ("negative", "-1"), ("zero", "0"), ("empty", "")]:
         channel = t.channel()
-        exchange, queue = t.exchange(channel, f"x {label}", "x-consistent-hash"), t.queue(channel, f"q {label}")
+        exchange = t.exchange(channel, f"x {label}", "x-consistent-hash")
+        queue = t.queue(channel, f"q {label}")
         yield label, channel.call("queue.bind", queue=queue, exchange=exchange, routing_key=weight)
 
 

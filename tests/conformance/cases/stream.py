@@ -167,7 +167,8 @@ def consumer_arguments_on_other_queue_types(t: Trial):
 @case
 def exchange_and_routing_key(t: Trial):
     channel = t.channel(confirm=True)
-    queue, exchange = t.queue(channel, arguments=STREAM), t.exchange(channel, kind="fanout")
+    queue = t.queue(channel, arguments=STREAM)
+    exchange = t.exchange(channel, kind="fanout")
     channel.call("queue.bind", queue=queue, exchange=exchange)
     t.put(channel, "key", "body", exchange=exchange)
     event = reader(t, queue, "first")[0].next()

@@ -101,7 +101,8 @@ def of_an_unused_queue(t: Trial):
 
 @case
 def of_a_used_queue(t: Trial):
-    channel, consumer = t.channel(), t.channel()
+    channel = t.channel()
+    consumer = t.channel()
     queue = t.queue(channel, arguments={"x-expires": 500 * t.pace})
     consumer.call("basic.consume", queue=queue, consumer_tag="c")
     t.sleep(1)

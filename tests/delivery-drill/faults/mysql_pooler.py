@@ -13,11 +13,19 @@ import socket
 from network import Listener
 
 # Commands.
-QUIT, QUERY, PREPARE, EXECUTE, CLOSE, RESET_CONNECTION = 0x01, 0x03, 0x16, 0x17, 0x19, 0x1F
+QUIT = 0x01
+QUERY = 0x03
+PREPARE = 0x16
+EXECUTE = 0x17
+CLOSE = 0x19
+RESET_CONNECTION = 0x1F
 # The first byte of a response.
-OK, EOF, ERROR = 0x00, 0xFE, 0xFF
+OK = 0x00
+EOF = 0xFE
+ERROR = 0xFF
 # Status flags.
-IN_TRANSACTION, MORE_RESULTS = 0x01, 0x08
+IN_TRANSACTION = 0x01
+MORE_RESULTS = 0x08
 
 SETTING = re.compile(rb"(?i)\s*set (?!statement|transaction)[^=]*")
 NEXT_TRANSACTION = re.compile(rb"(?i)\s*set transaction")

@@ -87,7 +87,8 @@ impl Account {
 
     /// The accounts of all variants, and their violations.
     pub(crate) async fn read_all<S: Shop>(shop: &S) -> Result<(Vec<Self>, Vec<String>), sqlx::Error> {
-        let (mut accounts, mut faults) = (Vec::new(), Vec::new());
+        let mut accounts = Vec::new();
+        let mut faults = Vec::new();
         for variant in Variant::ALL {
             accounts.push(Self::read(shop, variant, &mut faults).await?);
         }

@@ -35,9 +35,11 @@ pub(crate) async fn run<S: Shop>(shop: S, broker: &str, redis: &str) -> Result<(
     let charged = RedisInbox::connect(redis, "effects").await?.lease(LEASE);
     let consumer = |variant: Variant| broker.consumer(variant.queue()).concurrency(4).attempts(ATTEMPTS, BACKOFF);
     let with_inbox = |variant: Variant, consumer: Consumer| {
-        let (shop, inbox) = (shop.clone(), inbox.clone());
+        let shop = shop.clone();
+        let inbox = inbox.clone();
         consumer.run(move |order| {
-            let (shop, inbox) = (shop.clone(), inbox.clone());
+            let shop = shop.clone();
+            let inbox = inbox.clone();
             async move { handle(&shop, &inbox, variant, &order).await }
         })
     };
@@ -45,7 +47,8 @@ pub(crate) async fn run<S: Shop>(shop: S, broker: &str, redis: &str) -> Result<(
         .map(|variant| with_inbox(variant, consumer(variant)));
     let _checked = with_inbox(Variant::Checked, consumer(Variant::Checked).reject());
     let _redis = consumer(Variant::Redis).run(move |order| {
-        let (shop, charged) = (shop.clone(), charged.clone());
+        let shop = shop.clone();
+        let charged = charged.clone();
         async move { charged.once(&order, charge(&shop, &order)).await }
     });
     std::future::pending().await

@@ -113,7 +113,8 @@ impl<S: Shop> Producer<S> {
         let mut transaction = self.shop.begin().await?;
         S::write(&mut transaction, TAKE, variant, id).await?;
         if variant == Variant::Inserted {
-            let (key, group) = (variant.queue(), id / GROUP_SIZE);
+            let key = variant.queue();
+            let group = id / GROUP_SIZE;
             let insert = format!(
                 r#"insert into warren_outbox (outbox, exchange, routing_key, message_group, properties, body, next_attempt)
                    values ('{STANDALONE}', '{EXCHANGE}', '{key}', '{group}', '{{"message_id": "{id}"}}', '{id}', 0)"#

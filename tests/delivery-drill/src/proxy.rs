@@ -82,7 +82,8 @@ async fn forward(mut client: TcpStream, server: String, counters: Arc<Counters>)
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (mut request, mut response) = (vec![0; 16 << 10], vec![0; 16 << 10]);
+    let mut request = vec![0; 16 << 10];
+    let mut response = vec![0; 16 << 10];
     loop {
         tokio::select! {
             read = server.read(&mut response) => match read? {

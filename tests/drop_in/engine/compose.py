@@ -49,7 +49,8 @@ class Project:
 
     def __init__(self, file: Path, builder: Builder, network: Network, overrides: Sequence[str] = ()):
         texts = (path.read_text().replace("$$", "$") for path in (file, *map(file.with_name, overrides)))
-        self.network, self.services = network, functools.reduce(merged, map(yaml.safe_load, texts))["services"]
+        self.network = network
+        self.services = functools.reduce(merged, map(yaml.safe_load, texts))["services"]
         self.directory = network.directory / "project"
         # The copies get default permissions, whatever the umask of the checkout was.
         shutil.copytree(file.parent, self.directory, copy_function=shutil.copyfile)

@@ -61,17 +61,20 @@ class Host:
 
     def __init__(self, network: "Network", hostname: str | None, aliases: Sequence[str]):
         number = next(numbers)
-        self.network, self.device = network, f"veth{number}"
+        self.network = network
+        self.device = f"veth{number}"
         families = {4: (f"{SUBNET}.{number}", "/24"), 6: (f"{IPV6_SUBNET}::{number}", "/64 nodad")}
         self.addresses = [families[family][0] for family in network.families]
         self.address = self.addresses[0]
         self.hostname = hostname or os.urandom(6).hex()
         self.names = [self.hostname, *aliases]
-        net, uts = network.directory / f"net-{number}", network.directory / f"uts-{number}"
+        net = network.directory / f"net-{number}"
+        uts = network.directory / f"uts-{number}"
         net.touch()
         uts.touch()
         run("unshare", f"--net={net}", f"--uts={uts}", "hostname", self.hostname)
-        self.namespaces, self.enter = (net, uts), ["nsenter", f"--net={net}", f"--uts={uts}"]
+        self.namespaces = (net, uts)
+        self.enter = ["nsenter", f"--net={net}", f"--uts={uts}"]
         run("ip", "link", "add", self.device, "master", "lan", "up", "type", "veth", "peer", "name", "eth0", "netns", net)
         # Like Docker, disable IPv6 on a network without it.
         steps = ["echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6"] * (6 not in network.families)
@@ -83,7 +86,9 @@ class Network:
     """Hosts and their containers. A shared /etc/hosts replaces the engine's DNS server: a name resolves while its host exists."""
 
     def __init__(self, directory: Path):
-        self.directory, self.hosts, self.containers = directory, [], []
+        self.directory = directory
+        self.hosts = []
+        self.containers = []
         # The IP versions of the hosts that are added from now on.
         self.families = (4,)
         if subprocess.run(["ip", "link", "show", "lan"], capture_output=True, check=False).returncode:
@@ -125,7 +130,10 @@ class Container:
     """A started container."""
 
     def __init__(self, host: Host, spec: Spec):
-        self.host, self.spec, self.address, image = host, spec, host.address, spec.image
+        self.host = host
+        self.spec = spec
+        self.address = host.address
+        image = spec.image
         self.directory = host.network.directory / f"container-{len(host.network.containers)}"
         self.root = Root(image.layers, self.directory)
         self.mount()
@@ -142,7 +150,8 @@ class Container:
         host.network.containers.append(self)
 
     def mount(self) -> None:
-        spec, root = self.spec, self.root
+        spec = self.spec
+        root = self.root
         for path, text in spec.files.items():
             (root / path).write_text(text)
         missing = set(spec.image.volumes) - {mount.target for mount in spec.mounts}

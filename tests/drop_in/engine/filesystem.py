@@ -16,7 +16,9 @@ class Root:
     """Read-only layers, bottom first, with a writable layer in `directory`/changes."""
 
     def __init__(self, layers: Sequence[Path], directory: Path):
-        self.path, self.changes, work = directory / "root", directory / "changes", directory / "work"
+        self.path = directory / "root"
+        self.changes = directory / "changes"
+        work = directory / "work"
         for path in (self.path, self.changes, work):
             path.mkdir(parents=True)
         lower = ":".join(map(str, reversed(layers)))

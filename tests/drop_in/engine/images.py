@@ -32,7 +32,8 @@ class Image:
 def stages(dockerfile: Path) -> dict[str, tuple[str, list[tuple[str, str]]]]:
     """The parent and the instructions of each stage, by name."""
     lines = [line for line in dockerfile.read_text().splitlines() if line.strip() and not line.lstrip().startswith("#")]
-    found, steps = {}, []
+    found = {}
+    steps = []
     for line in "\n".join(lines).replace("\\\n", "").splitlines():
         instruction, arguments = line.split(maxsplit=1)
         if instruction == "FROM":
@@ -63,7 +64,9 @@ class Builder:
     """
 
     def __init__(self, images: dict[str, Image], cache: Path, scratch: Path):
-        self.images, self.cache, self.scratch = images, cache, scratch
+        self.images = images
+        self.cache = cache
+        self.scratch = scratch
 
     def build(self, dockerfile: Path, context: Path, target: str | None = None) -> Image:
         """Builds `target`, by default the last stage, and the stages that it needs."""

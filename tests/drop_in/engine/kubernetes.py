@@ -35,7 +35,9 @@ class StatefulSet:
     def __init__(self, manifest: str, images: dict[str, Image], network: Network):
         self.objects = {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(manifest) if item}
         [(self.name, self.spec)] = [(name, item["spec"]) for (kind, name), item in self.objects.items() if kind == "StatefulSet"]
-        self.pod, self.images, self.network = self.spec["template"]["spec"], images, network
+        self.pod = self.spec["template"]["spec"]
+        self.images = images
+        self.network = network
         [self.container] = self.pod["containers"]
         self.pods: dict[int, Container] = {}
 
@@ -84,7 +86,8 @@ class StatefulSet:
             self.kill(ordinal)
 
     def create(self, ordinal: int) -> None:
-        name, service = f"{self.name}-{ordinal}", self.spec["serviceName"]
+        name = f"{self.name}-{ordinal}"
+        service = self.spec["serviceName"]
         assert self.objects["Service", service]["spec"]["clusterIP"] == "None"
         domain = f"{service}.{NAMESPACE}.svc.cluster.local"
         host = self.network.add_host(name, [f"{name}.{domain}", f"{name}.{service}.{NAMESPACE}.svc", service, domain])

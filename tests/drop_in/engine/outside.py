@@ -16,7 +16,9 @@ class Outside:
     """It has only a loopback interface, and resolves only the names in its own file `hosts`."""
 
     def __init__(self, network: Network):
-        self.host, self.hosts, self.listeners = network.add_host(), network.directory / "outside-hosts", []
+        self.host = network.add_host()
+        self.hosts = network.directory / "outside-hosts"
+        self.listeners = []
         run(*self.host.enter, "ip", "link", "set", "eth0", "down")
         self.hosts.write_text("127.0.0.1 localhost\n")
 

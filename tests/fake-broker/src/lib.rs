@@ -246,7 +246,8 @@ impl Queues {
         match request {
             Local::Publish { session, messages } => {
                 let ranges: Vec<(u64, u64)> = messages.iter().map(|(sequence, _)| (*sequence, *sequence)).collect();
-                let (refuses, misses) = (queue.refuses, queue.misses);
+                let refuses = queue.refuses;
+                let misses = queue.misses;
                 for (_, message) in messages.into_iter().filter(|_| !refuses && !misses) {
                     queue.ready.insert(queue.next, (message, false));
                     queue.next += 1;
@@ -330,7 +331,8 @@ impl Queues {
                 self.tell_channel(connection, channel, ToChannel::Closed { request, closing });
             }
             Local::Count { connection, channel, request } | Local::Barrier { connection, channel, request } => {
-                let (ready, consumers) = (queue.ready.len() as u64, queue.consumers.len() as u32);
+                let ready = queue.ready.len() as u64;
+                let consumers = queue.consumers.len() as u32;
                 self.tell_channel(connection, channel, ToChannel::Counted { request, ready, consumers });
             }
         }

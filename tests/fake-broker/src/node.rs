@@ -32,7 +32,8 @@ pub struct Node {
 impl Node {
     /// Creates a node that serves the result of `handler`.
     pub fn new(settings: Settings, handler: impl FnOnce(&Arc<FakeBroker>, &Arc<Clients>) -> Arc<dyn Handler>) -> Self {
-        let (broker, registry) = (FakeBroker::new(), Arc::<Registry>::default());
+        let broker = FakeBroker::new();
+        let registry = Arc::<Registry>::default();
         let clients = Clients::new(broker.clone(), Arc::clone(&registry), settings);
         Self { handler: handler(&broker, &clients), broker, registry, stop: CancellationToken::new(), clients }
     }

@@ -68,7 +68,8 @@ impl Streams {
 
     /// Runs turns until nothing more happens, and returns the events for channels.
     pub(crate) fn run(&mut self, input: Input) -> Vec<(u64, u16, ToChannel)> {
-        let (mut inputs, mut replies) = (vec![input], Vec::new());
+        let mut inputs = vec![input];
+        let mut replies = Vec::new();
         while !inputs.is_empty() || self.shard.due().is_some() {
             self.now = self.now.plus_micros(100);
             let mut effects = Effects::default();

@@ -20,7 +20,8 @@ fn all_fields(value: &impl Serialize) -> serde_json::Result<Fields> {
 }
 
 pub(crate) fn to_fields<T: Default + Serialize>(value: &T) -> serde_json::Result<Fields> {
-    let (mut fields, defaults) = (all_fields(value)?, all_fields(&T::default())?);
+    let mut fields = all_fields(value)?;
+    let defaults = all_fields(&T::default())?;
     fields.retain(|name, value| defaults.get(name) != Some(value));
     Ok(fields)
 }

@@ -29,7 +29,8 @@ pub fn shrink<H: History>(history: H, mut still_fails: impl FnMut(H) -> Option<H
             // From the end, because faults after the failure are never needed.
             let mut end = length(&fields, name);
             while end > 0 {
-                let (start, mut smaller) = (end.saturating_sub(chunk), fields.clone());
+                let start = end.saturating_sub(chunk);
+                let mut smaller = fields.clone();
                 if let Some(Value::Array(items)) = smaller.get_mut(name) {
                     items.drain(start..end);
                     attempt(&mut fields, smaller);

@@ -14,7 +14,8 @@ pub fn replace_table(name: &str, table: &str) {
     let directory = std::env::current_dir().expect("the working directory exists");
     let mut candidates = directory.ancestors().map(|root| root.join("docs/internals/PROOF.md"));
     let file = &candidates.find(|path| path.exists()).expect("the test runs in the source tree");
-    let (begin, end) = (format!("<!-- {name}: written by `make proof` -->\n\n"), format!("\n<!-- end of {name} -->"));
+    let begin = format!("<!-- {name}: written by `make proof` -->\n\n");
+    let end = format!("\n<!-- end of {name} -->");
     let page = std::fs::read_to_string(file).expect("the page is readable");
     let (before, rest) = page.split_once(&begin).expect("the page marks the start of the table");
     let (_, after) = rest.split_once(&end).expect("the page marks the end of the table");

@@ -42,7 +42,9 @@ def versions_of(text: str) -> range:
 
 def read_declarations() -> tuple[dict, dict]:
     """The APIs by name, and the module and fields of each structure by the module that uses it and its name there."""
-    apis, structures, imports = {}, {}, {}
+    apis = {}
+    structures = {}
+    imports = {}
     text = re.sub(r"//.*", "", "".join(path.read_text() for path in sorted(SOURCES.glob("messages/*.rs"))))
     for module, body in re.findall(r"^pub mod (\w+) \{(.*?)^\}", text, re.DOTALL | re.MULTILINE):
         for name, key, versions, flexible in re.findall(r"api!\((\w+) = (\d+), versions ([\d.=]+)(?:, flexible (\d+))?", body):
@@ -83,7 +85,8 @@ class Codec:
     """One version of one API."""
 
     def __init__(self, name: str, version: int):
-        self.api, self.version = APIS[name], version
+        self.api = APIS[name]
+        self.version = version
         self.is_flexible = version >= self.api.first_flexible
 
     def request(self, fields: dict) -> bytes:
@@ -165,7 +168,10 @@ def batches(data: bytes) -> list[dict]:
         records = []
         for _ in range(count):
             source.signed(), source.read(1)
-            time, offset, key, value = first_time + source.signed(), base + source.signed(), source.text(), source.text()
+            time = first_time + source.signed()
+            offset = base + source.signed()
+            key = source.text()
+            value = source.text()
             headers = [[source.text(), source.text()] for _ in range(source.signed())]
             # With the attribute 8, the time of the append replaces the records' own.
             records.append({"offset": offset, "timestamp": max_time if attributes & 8 else time, "key": key, "value": value,

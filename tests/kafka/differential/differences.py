@@ -27,7 +27,8 @@ class Difference(NamedTuple):
 def compare(kafka: dict, warren: dict) -> Iterator[Difference]:
     for path, values in unequal([kafka, warren], "error_code", "absent", splits_lists=False):
         if all(isinstance(it, dict) for it in values):
-            path, values = (*path, "error_code"), [it.get("error_code", "absent") for it in values]
+            path = (*path, "error_code")
+            values = [it.get("error_code", "absent") for it in values]
         texts = (it if isinstance(it, str) else json.dumps(it, default=bytes.hex) for it in values)
         yield Difference("".join(f"/{key}" for key in path), *texts)
 

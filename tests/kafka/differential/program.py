@@ -107,8 +107,11 @@ class Producer:
         return {"producer_id": Symbol("producer", self.name), "producer_epoch": Symbol("epoch", self.name, -is_stale)}
 
     def begin_epoch(self) -> None:
-        self.epochs, self.sent_before, self.sent = self.epochs + 1, self.sent, {}
-        self.added, self.overtaken = set(), set()
+        self.epochs = self.epochs + 1
+        self.sent_before = self.sent
+        self.sent = {}
+        self.added = set()
+        self.overtaken = set()
 
 
 def errors(response) -> set[str]:
@@ -127,7 +130,9 @@ class Program:
     """The actions are generators, which yield steps and receive Kafka's responses as `Side.run` returns them."""
 
     def __init__(self, seed: int):
-        self.random, self.prefix, self.records = random.Random(seed), prefix_of(seed), 0
+        self.random = random.Random(seed)
+        self.prefix = prefix_of(seed)
+        self.records = 0
         self.names = [self.prefix + name for name in ("a", "a-1", "b")]
         self.groups = [self.prefix + name for name in ("g", "h")]
         self.producers = [Producer(self.prefix + name, name != "p", self.chance(0.5)) for name in "pxy"]
@@ -197,7 +202,8 @@ class Program:
     def finish(self):
         """Situations that random steps rarely reach, and then one after which the brokers' states differ."""
         topic = self.prefix + "z"
-        old, recent = Producer(self.prefix + "o", True, False), Producer(self.prefix + "r", True, True)
+        old = Producer(self.prefix + "o", True, False)
+        recent = Producer(self.prefix + "r", True, True)
         identity = lambda it, is_stale=False: {"transactional_id": it.name, **it.identity(is_stale)}
         add = Step("AddPartitionsToTxn", 3, identity(old) | {"topics": [{"name": topic, "partitions": [0]}]})
         yield Step("CreateTopics", 4, {"topics": [{"name": topic}]})
@@ -208,7 +214,8 @@ class Program:
         yield from self.initialize(old)
         yield add
         yield from self.send_in_sequence(old, topic, 0, "", range(3, 12), transactional_id=old.name)
-        group, offsets = {"group_id": self.prefix + "i"}, [{"name": topic, "partitions": [{"partition_index": 0}]}]
+        group = {"group_id": self.prefix + "i"}
+        offsets = [{"name": topic, "partitions": [{"partition_index": 0}]}]
         yield Step("AddOffsetsToTxn", 4, identity(old) | group)
         yield Step("TxnOffsetCommit", 4, identity(old) | group | {"topics": offsets})
         yield Step("OffsetFetch", 7, group | {"require_stable": True}, "all topics")
@@ -239,7 +246,8 @@ class Program:
         return self.step("IncrementalAlterConfigs", resources=[resource])
 
     def create_topic(self):
-        name, count = self.pick(self.names), self.pick([1, 1, 2, 3])
+        name = self.pick(self.names)
+        count = self.pick([1, 1, 2, 3])
         topic = {"name": name, "num_partitions": count, "replication_factor": self.pick([1, -1]), "configs": self.configs(name)}
         assigned = lambda broker: {"num_partitions": -1, "replication_factor": -1, "assignments": [
             {"partition_index": index, "broker_ids": [broker]} for index in range(count)]}
@@ -262,7 +270,8 @@ class Program:
             yield Step("Metadata", 12, {"topics": [{"name": topic["name"]}], "allow_auto_topic_creation": False})
 
     def grow_topic(self):
-        name, validates = self.topic(), self.chance(0.2)
+        name = self.topic()
+        validates = self.chance(0.2)
         known = len(self.ends.get(name, []))
         count = known + self.pick([1, 1, 2, 0, -1])
         assignments = [{"broker_ids": [Symbol("broker")]}] * (count - known) if count > known and self.chance(0.3) else None
@@ -283,7 +292,8 @@ class Program:
                 producer.sent = {place: sent for place, sent in producer.sent.items() if place[0] != name}
 
     def alter_configs(self):
-        name, api = self.topic(), self.pick(["AlterConfigs", "IncrementalAlterConfigs", "IncrementalAlterConfigs"])
+        name = self.topic()
+        api = self.pick(["AlterConfigs", "IncrementalAlterConfigs", "IncrementalAlterConfigs"])
         configs = self.configs(name) if name in self.ends else []
         for config in configs if api == "IncrementalAlterConfigs" else []:
             operations = [0, 1, 2, 3] if config["name"] == "cleanup.policy" else [0, 0, 0, 0, 0, 0, 1, 1, 2]
@@ -432,7 +442,8 @@ class Program:
         return is_accepted
 
     def produce_idempotently(self):
-        producer, topic = self.producers[0], self.topic()
+        producer = self.producers[0]
+        topic = self.topic()
         index = self.partition(topic)
         if not producer.epochs or self.chance(0.05):
             yield from self.initialize(producer)
@@ -489,7 +500,8 @@ class Program:
         if not errors(response) and case != "stale epoch":
             for group in sorted(producer.overtaken):
                 yield Step("OffsetFetch", 7, {"group_id": group}, "overtaken")
-            producer.added, producer.overtaken = set(), set()
+            producer.added = set()
+            producer.overtaken = set()
             if producer.is_recent:
                 producer.begin_epoch()
 

@@ -32,7 +32,9 @@ KAFKA_SETTINGS = ("transaction.state.log.replication.factor=1", "transaction.sta
 
 def play(seed: int, broker: Live | Recorded) -> list[tuple[Step, dict]]:
     """The steps of a program with Kafka's responses."""
-    side, steps, played = Side(broker, seed), Program(seed).steps(), []
+    side = Side(broker, seed)
+    steps = Program(seed).steps()
+    played = []
     with contextlib.suppress(StopIteration):
         step = next(steps)
         while True:
@@ -78,7 +80,8 @@ def check(cluster: KafkaCluster, seed: int, recorded: dict, is_verbose: bool) ->
         side = Side(broker, seed)
         for number, (step, expected) in enumerate(play(seed, Recorded(**recorded))):
             outcome.compared.append(step)
-            found, diverges = side.run(step), False
+            found = side.run(step)
+            diverges = False
             if is_verbose:
                 print(f"seed {seed}, step {number}: {step}\n  Kafka:  {expected}\n  Warren: {found}")
             for difference in differences.compare(expected, found):

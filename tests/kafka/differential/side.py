@@ -39,7 +39,9 @@ def digest(step: Step) -> int:
 
 def aborted_batches(partition: dict) -> list[int]:
     """The offsets of the fetched batches that a consumer skips. A broker may list more transactions than it has to."""
-    pending, aborting, skipped = partition["aborted_transactions"], set(), []
+    pending = partition["aborted_transactions"]
+    aborting = set()
+    skipped = []
     for batch in partition["records"] or []:
         aborting |= {it["producer_id"] for it in pending if it["first_offset"] <= batch["last_offset"]}
         pending = [it for it in pending if it["first_offset"] > batch["last_offset"]]
@@ -55,9 +57,13 @@ class Live(contextlib.AbstractContextManager):
     """A connection to a broker. It waits for the effects that a broker may apply after its response."""
 
     def __init__(self, address: str, seed: int, is_kafka: bool):
-        self.address, self.client, self.is_kafka = address, wire.Client(address), is_kafka
-        self.started, self.frames = int(time.time() * 1000), []
-        self.barrier, self.barriers = f"barrier-{seed}", 0
+        self.address = address
+        self.client = wire.Client(address)
+        self.is_kafka = is_kafka
+        self.started = int(time.time() * 1000)
+        self.frames = []
+        self.barrier = f"barrier-{seed}"
+        self.barriers = 0
         if is_kafka:
             assert self.client.create(self.barrier) == 0
         for key_type in (0, 1):
@@ -109,7 +115,8 @@ class Live(contextlib.AbstractContextManager):
     def pass_barrier(self) -> None:
         """Changes a topic's configuration, and waits until the broker reports the change."""
         self.barriers += 1
-        resource, value = {"resource_type": 2, "resource_name": self.barrier}, str(DAY + self.barriers)
+        resource = {"resource_type": 2, "resource_name": self.barrier}
+        value = str(DAY + self.barriers)
         self.call("IncrementalAlterConfigs", 1, resources=[resource | {"configs": [{"name": "retention.ms", "value": value}]}])
         described = lambda: self.call("DescribeConfigs", 4, resources=[resource | {"configuration_keys": ["retention.ms"]}])
         eventually("applied", lambda: [it["value"] for it in described()["results"][0]["configs"]] == [value])
@@ -119,7 +126,8 @@ class Recorded:
     """The responses that a `Live` connection has received."""
 
     def __init__(self, started: int, frames: list):
-        self.started, self.frames = started, iter(frames)
+        self.started = started
+        self.frames = iter(frames)
 
     def respond(self, step: Step, _: dict) -> bytes:
         recorded, frame = next(self.frames, (None, ""))
@@ -132,10 +140,14 @@ class Side:
     """One broker's values for the symbols of one program."""
 
     def __init__(self, broker: Live | Recorded, seed: int):
-        self.broker, self.prefix = broker, prefix_of(seed)
+        self.broker = broker
+        self.prefix = prefix_of(seed)
         # Records are ten minutes old, so their timestamps differ from those of the broker's clock.
         self.origin = broker.started - 600_000
-        self.values, self.topic_names, self.producer_names, self.identities = {}, {}, {}, {}
+        self.values = {}
+        self.topic_names = {}
+        self.producer_names = {}
+        self.identities = {}
 
     def run(self, step: Step) -> dict:
         frame = self.broker.respond(step, self.resolve(step.fields))
@@ -186,7 +198,8 @@ class Side:
         if step.api == "DescribeLogDirs" and response["results"]:
             self.values["directory"] = response["results"][0]["log_dir"]
         if step.producer and not errors(response) and "producer_id" in response:
-            identity, known = (response["producer_id"], response["producer_epoch"]), self.identities.setdefault(step.producer, [])
+            identity = (response["producer_id"], response["producer_epoch"])
+            known = self.identities.setdefault(step.producer, [])
             if known and known[-1][0] == identity[0]:
                 response["epoch_increase"] = identity[1] - known[-1][1]
             known += [identity] * (identity not in known)

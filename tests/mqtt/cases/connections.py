@@ -15,7 +15,8 @@ INVALID_STRINGS = (b"a\xff", b"a\xed\xa0\x80", b"a\xc0\xaf", b"a\0")
 
 @case(v3="3.1.3-1 3.1.3-5 3.1.4-4 3.2.0-1 3.12.4-1", v5="3.1.3-1 3.1.3-5 3.1.4-5 3.2.0-1 3.2.0-2 3.12.4-1")
 def packets_may_follow_connect_immediately(t):
-    client, will = t.open(), {"topic": f"{t.name}/will", "payload": b"w"}
+    client = t.open()
+    will = {"topic": f"{t.name}/will", "payload": b"w"}
     client.write(packets.connect(t.version, f"{t.version}09azAZ".ljust(23, "x"), will=will, login=LOGIN),
                  packets.subscribe(t.version, {t.topic: 0}, 7), packets.publish(t.version, t.topic, b"1"))
     same(client.read().reason, 0)
@@ -113,7 +114,8 @@ def a_persistent_session_needs_a_client_id(t):
 
 @case(v3="3.1.4-5 3.2.2-4 3.2.2-5", v5="3.1.4-2 3.1.4-6 3.2.2-6 3.2.2-7 3.2.2-8 4.13.2-1")
 def a_rejected_client_has_no_effect(t):
-    owner, client = t.session().subscribe(t.topic), t.open()
+    owner = t.session().subscribe(t.topic)
+    client = t.open()
     will = {"topic": t.topic, "payload": b"will"}
     client.write(packets.connect(t.version, f"{t.name}-session", clean=False, will=will, login=("guest", "wrong")),
                  packets.publish(t.version, t.topic, b"rejected"))
@@ -138,7 +140,8 @@ def auth_needs_an_authentication_method(t):
 
 @case(v3="3.1.2-24", v5="3.1.2-22 3.2.2-22")
 def a_silent_client_is_disconnected_after_its_keep_alive(t):
-    watcher, last_sent = t.subscriber(), time.monotonic()
+    watcher = t.subscriber()
+    last_sent = time.monotonic()
     client = t.connect(keep_alive=2, will={"topic": t.topic, "payload": b"will"})
     same(client.connack.get("server_keep_alive", 2), 2)
     # On a busy machine a ping may be late. The server may then close early, but never within the keep alive.

@@ -12,7 +12,8 @@ from . import assert_closes, case
 @case(v3="2.3.1-5 2.3.1-6 3.3.4-1 3.8.4-6 4.3.1-1 4.3.2-1 4.3.2-2 4.3.3-1 4.3.3-2",
       v5="2.2.1-2 2.2.1-5 3.3.4-1 3.4.2-1 3.5.2-1 3.6.2-1 3.7.2-1 3.8.4-8 4.3.1-1 4.3.2-2 4.3.2-4 4.3.3-2 4.3.3-4 4.3.3-8 4.3.3-11")
 def the_delivered_qos_is_the_lower_of_publish_and_subscription(t):
-    subscribers, publisher = [t.subscriber(qos) for qos in (0, 1, 2)], t.connect()
+    subscribers = [t.subscriber(qos) for qos in (0, 1, 2)]
+    publisher = t.connect()
     for published in (0, 1, 2):
         publisher.publish(t.topic, b"\0\xff", published, id=0xABCD)
         for granted, subscriber in enumerate(subscribers):
@@ -23,7 +24,8 @@ def the_delivered_qos_is_the_lower_of_publish_and_subscription(t):
 
 @case(v3="", v5="")
 def payloads_may_be_empty_or_large(t):
-    subscribers, publisher = [t.subscriber(qos) for qos in (0, 1)], t.connect()
+    subscribers = [t.subscriber(qos) for qos in (0, 1)]
+    publisher = t.connect()
     for payload in (b"", bytes(range(256)) * 1000):
         publisher.publish(t.topic, payload)
         for subscriber in subscribers:
@@ -32,7 +34,8 @@ def payloads_may_be_empty_or_large(t):
 
 @case(v3="3.3.1-3 4.3.2-2", v5="3.3.1-3 4.3.2-5 4.3.3-12")
 def an_identifier_is_free_after_its_acknowledgement(t):
-    subscriber, publisher = t.subscriber(2), t.session()
+    subscriber = t.subscriber(2)
+    publisher = t.session()
     for qos in (1, 2):
         for payload in (b"1", b"2"):
             publisher.publish(t.topic, payload, qos, id=1, dup=True)
@@ -41,7 +44,8 @@ def an_identifier_is_free_after_its_acknowledgement(t):
 
 @case(v3="4.3.3-2", v5="4.3.3-10")
 def a_repeated_qos_2_publish_is_delivered_once(t):
-    subscribers, publisher = [t.subscriber(2), t.subscriber(2), t.subscriber(0)], t.connect()
+    subscribers = [t.subscriber(2), t.subscriber(2), t.subscriber(0)]
+    publisher = t.connect()
     for dup in (False, True):
         publisher.expect(Kind.PUBREC, publisher.send(t.topic, b"once", 2, id=5, dup=dup))
     same(publisher.release(5), 0)
@@ -71,7 +75,8 @@ def messages_and_acknowledgements_keep_their_order(t):
     payloads = [b"%d" % number for number in range(15)]
     for qos in (0, 1, 2):
         topic = f"{t.topic}/{qos}"
-        subscriber, publisher = t.connect().subscribe(topic, qos), t.connect()
+        subscriber = t.connect().subscribe(topic, qos)
+        publisher = t.connect()
         ids = [publisher.send(topic, payload, qos) for payload in payloads]
         for id in ids if qos else ():
             publisher.expect(Kind.PUBACK if qos == 1 else Kind.PUBREC, id)
@@ -82,7 +87,8 @@ def messages_and_acknowledgements_keep_their_order(t):
 
 @case(v3="3.3.1-1 4.3.2-1 4.4.0-1", v5="3.3.1-1 4.3.2-3 4.4.0-1")
 def unacknowledged_messages_are_resent_with_their_identifiers(t):
-    client, publisher = t.session().subscribe(t.topic), t.connect()
+    client = t.session().subscribe(t.topic)
+    publisher = t.connect()
     for payload in (b"1", b"2", b"3"):
         publisher.publish(t.topic, payload)
     first, second, third = (client.next() for _ in range(3))
@@ -100,10 +106,12 @@ def unacknowledged_messages_are_resent_with_their_identifiers(t):
 
 @case(v3="4.3.3-1 4.4.0-1", v5="4.3.3-3 4.3.3-5 4.3.3-6 4.4.0-1")
 def a_qos_2_delivery_continues_after_a_reconnect(t):
-    client, publisher = t.session().subscribe(t.topic, 2), t.connect()
+    client = t.session().subscribe(t.topic, 2)
+    publisher = t.connect()
     for payload in (b"1", b"2"):
         publisher.publish(t.topic, payload, 2)
-    released, unanswered = client.next(), client.next()
+    released = client.next()
+    unanswered = client.next()
     client.ack(Kind.PUBREC, released.id)
     client.expect(Kind.PUBREL, released.id)
     client.close()
@@ -118,7 +126,8 @@ def a_qos_2_delivery_continues_after_a_reconnect(t):
 
 @case(v5="4.4.0-2")
 def a_rejected_delivery_is_not_resent(t):
-    client, publisher = t.session().subscribe(t.topic, 2), t.connect()
+    client = t.session().subscribe(t.topic, 2)
+    publisher = t.connect()
     for qos, kind in ((1, Kind.PUBACK), (2, Kind.PUBREC)):
         publisher.publish(t.topic, b"rejected", qos)
         client.ack(kind, client.next().id, 0x80)
@@ -128,7 +137,8 @@ def a_rejected_delivery_is_not_resent(t):
 
 @case(v5="3.3.4-9 3.3.4-10 4.9.0-1 4.9.0-2 4.9.0-3")
 def deliveries_respect_the_receive_maximum(t):
-    client, publisher = t.connect(receive_maximum=2).subscribe(t.topic), t.connect()
+    client = t.connect(receive_maximum=2).subscribe(t.topic)
+    publisher = t.connect()
     for number in range(5):
         publisher.publish(t.topic, b"%d" % number)
     messages = [client.next(), client.next()]
@@ -142,7 +152,8 @@ def deliveries_respect_the_receive_maximum(t):
 
 @case(v5="3.3.4-9 4.9.0-2")
 def a_qos_2_delivery_counts_until_pubcomp(t):
-    client, publisher = t.connect(receive_maximum=1).subscribe(t.topic, 2), t.connect()
+    client = t.connect(receive_maximum=1).subscribe(t.topic, 2)
+    publisher = t.connect()
     for payload in (b"1", b"2"):
         publisher.publish(t.topic, payload, 2)
     client.ack(Kind.PUBREC, id := client.next().id)
@@ -156,7 +167,8 @@ def a_qos_2_delivery_counts_until_pubcomp(t):
 def a_message_above_the_maximum_packet_size_is_skipped(t):
     size = len(packets.publish(t.version, t.topic, b"x" * 40, 1))
     for qos, fitting in ((0, b"x" * 42), (1, b"x" * 40)):
-        client, publisher = t.connect(maximum_packet_size=size, receive_maximum=1).subscribe(t.topic, qos), t.connect()
+        client = t.connect(maximum_packet_size=size, receive_maximum=1).subscribe(t.topic, qos)
+        publisher = t.connect()
         for payload in (fitting + b"x", fitting):
             publisher.publish(t.topic, payload)
         same(client.payloads(1), [fitting])
@@ -166,7 +178,8 @@ def a_message_above_the_maximum_packet_size_is_skipped(t):
 def properties_are_forwarded_unchanged(t):
     values = {"payload_format": [1], "content_type": ["text/é"], "response_topic": ["a.b//*"], "correlation_data": [b"\0\xff" * 200],
               "user": [("b", "1"), ("", ""), ("a", "2"), ("b", "1"), ("x-" + "long" * 100, "v")]}
-    subscribers, old = [t.subscriber(0), t.subscriber(1)], t.connect(version=packets.V3).subscribe(t.topic)
+    subscribers = [t.subscriber(0), t.subscriber(1)]
+    old = t.connect(version=packets.V3).subscribe(t.topic)
     t.connect().publish(t.topic, b"text", retain=True, **values)
     same(old.payloads(1), [b"text"])
     for subscriber in (*subscribers, t.subscriber()):
@@ -195,7 +208,8 @@ def waiting_messages_age_and_expire(t):
 
 @case(v5="4.3.3-7 4.3.3-13")
 def expiry_does_not_interrupt_qos_2(t):
-    client, publisher = t.session().subscribe(t.topic, 2), t.connect()
+    client = t.session().subscribe(t.topic, 2)
+    publisher = t.connect()
     for seconds in (2, 8, 32):
         published = time.monotonic()
         publisher.publish(t.topic, b"expiring", 2, message_expiry=seconds)
@@ -215,7 +229,8 @@ def expiry_does_not_interrupt_qos_2(t):
 @case(v5="3.1.2-26 3.1.2-27 3.3.2-11 3.3.2-12")
 def topic_aliases_are_resolved_and_can_be_reassigned(t):
     subscribers = [t.connect(topic_alias_maximum=maximum).subscribe(f"{t.name}/+") for maximum in (0, 1)]
-    publisher, (a, b) = t.connect(), (f"{t.name}/a", f"{t.name}/b")
+    publisher = t.connect()
+    (a, b) = (f"{t.name}/a", f"{t.name}/b")
     highest = publisher.connack.get("topic_alias_maximum")
     for topic, alias in ((a, 1), (b, highest), ("", 1), ("", highest), (b, 1), ("", 1)):
         publisher.publish(topic, topic_alias=alias)

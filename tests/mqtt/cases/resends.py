@@ -34,7 +34,8 @@ def a_resend_keeps_its_qos_when_the_subscription_is_replaced(t):
 
 @case(v3="4.4.0-1", v5="4.4.0-1")
 def each_resend_has_the_qos_of_its_own_time(t):
-    client, messages = t.session(), []
+    client = t.session()
+    messages = []
     for qos in 1, 2, 1:
         messages.append(leave_in_flight(t, client.subscribe(t.topic, qos)))
     client.subscribe(t.topic, 0)

@@ -10,7 +10,8 @@ from . import case
 def the_last_retained_message_goes_to_new_subscriptions(t):
     established = t.subscriber(2)
     for qos in (1, 2, 0):
-        publisher, payload = t.connect(), b"%d" % qos
+        publisher = t.connect()
+        payload = b"%d" % qos
         publisher.publish(t.topic, payload, qos, retain=True)
         publisher.disconnect()
         message = established.receive()
@@ -34,7 +35,8 @@ def other_messages_leave_the_retained_one(t):
 
 @case(v3="3.3.1-10 3.3.1-11", v5="3.3.1-6 3.3.1-7")
 def an_empty_payload_deletes_the_retained_message(t):
-    established, publisher = t.subscriber(), t.connect()
+    established = t.subscriber()
+    publisher = t.connect()
     for payload in (b"retained", b""):
         publisher.publish(t.topic, payload, retain=True)
     same(established.payloads(2), [b"retained", b""])
@@ -66,7 +68,8 @@ def an_unacknowledged_retained_message_is_resent(t):
 @case(v5="3.3.1-10 3.3.1-11")
 def retain_handling_selects_when_to_send(t):
     t.connect().publish(t.topic, b"retained", retain=True)
-    if_new, never = t.session().subscribe(t.topic, 1 | RETAINED_IF_NEW), t.subscriber(1 | RETAINED_NEVER)
+    if_new = t.session().subscribe(t.topic, 1 | RETAINED_IF_NEW)
+    never = t.subscriber(1 | RETAINED_NEVER)
     same(if_new.payloads(1), [b"retained"])
     if_new.disconnect()
     t.assert_drained(t.session().subscribe(t.topic, 1 | RETAINED_IF_NEW), never)
@@ -74,7 +77,8 @@ def retain_handling_selects_when_to_send(t):
 
 @case(v5="3.3.1-13")
 def retain_as_published_keeps_the_flag(t):
-    subscribers, publisher = [t.subscriber(qos | RETAIN_AS_PUBLISHED) for qos in (0, 1)], t.connect()
+    subscribers = [t.subscriber(qos | RETAIN_AS_PUBLISHED) for qos in (0, 1)]
+    publisher = t.connect()
     for retain in (True, False):
         publisher.publish(t.topic, b"x", retain=retain)
     for subscriber in subscribers:

@@ -141,7 +141,8 @@ def disconnect_can_request_the_will_with_its_properties(t):
 
 @case(v5="3.1.2-8")
 def a_will_waits_for_its_delay(t):
-    watcher, client = t.subscriber(), t.session(will={"topic": t.topic, "payload": b"will", "will_delay": 3})
+    watcher = t.subscriber()
+    client = t.session(will={"topic": t.topic, "payload": b"will", "will_delay": 3})
     closed = time.monotonic()
     client.close()
     same(watcher.payloads(1), [b"will"])
@@ -164,7 +165,8 @@ def a_delayed_will_is_published_when_the_session_ends(t):
 def a_reconnect_within_the_delay_cancels_the_will(t):
     for seconds in INTERVALS:
         topic = f"{t.topic}/{seconds}"
-        watcher, client = t.connect().subscribe(topic), t.session(will={"topic": topic, "payload": b"will", "will_delay": seconds})
+        watcher = t.connect().subscribe(topic)
+        client = t.session(will={"topic": topic, "payload": b"will", "will_delay": seconds})
         closed = time.monotonic()
         client.close()
         t.session(present=True)

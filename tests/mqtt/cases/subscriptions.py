@@ -33,7 +33,8 @@ def assert_rejects(client, data, *reasons):
 @case(v3="1.5.3-3 3.3.2-3 4.7.1-2 4.7.1-3 4.7.3-4", v5="1.5.4-3 3.3.2-3 4.7.1-1 4.7.1-2 4.7.3-4")
 def filters_match_level_by_level(t):
     """Live messages at QoS 0 and 1 and retained messages, since a broker may match each in its own way."""
-    end, publisher = f"{t.name}-end", t.connect()
+    end = f"{t.name}-end"
+    publisher = t.connect()
 
     def subscriber(text, qos):
         client = t.connect()
@@ -52,9 +53,12 @@ def filters_match_level_by_level(t):
 
 @case(v3="4.7.2-1", v5="4.7.2-1")
 def a_leading_wildcard_skips_topics_with_a_dollar(t):
-    hidden, visible = f"$app/{t.name}", f"app/{t.name}"
+    hidden = f"$app/{t.name}"
+    visible = f"app/{t.name}"
     filters = (("#", 0), (f"+/{t.name}", 0), (f"+/{t.name}", 1))
-    live, explicit, publisher = [t.connect().subscribe(*it) for it in filters[1:]], t.connect().subscribe(f"{hidden}/#"), t.connect()
+    live = [t.connect().subscribe(*it) for it in filters[1:]]
+    explicit = t.connect().subscribe(f"{hidden}/#")
+    publisher = t.connect()
     publisher.publish(hidden, b"hidden", retain=True)
     same(explicit.payloads(1), [b"hidden"])
     late = [t.connect().subscribe(*it) for it in filters]
@@ -69,7 +73,8 @@ def a_leading_wildcard_skips_topics_with_a_dollar(t):
 @case(v3="4.7.3-3", v5="4.7.3-3")
 def topics_may_have_65535_bytes(t):
     topic = f"{t.name}/".ljust(65535, "x")
-    subscribers, publisher = [t.connect().subscribe(topic, 0), t.session().subscribe(topic)], t.connect()
+    subscribers = [t.connect().subscribe(topic, 0), t.session().subscribe(topic)]
+    publisher = t.connect()
     for each in (topic[:-1] + "y", topic):
         publisher.publish(each, each[-1].encode(), retain=each == topic)
     for subscriber in (*subscribers, t.connect().subscribe(topic)):
@@ -111,7 +116,8 @@ def reserved_subscription_options_are_rejected(t):
 def a_request_handles_each_of_its_filters(t):
     a, b, c = (f"{t.name}/{level}" for level in "abc")
     for granted in ([2, 0, 1], [0, 0, 0]):
-        client, publisher = t.connect(), t.connect()
+        client = t.connect()
+        publisher = t.connect()
         same(client.try_subscribe(dict(zip((a, b, c), granted))), granted)
         for topic, qos in zip((a, b, c), granted):
             publisher.publish(topic, qos=2)
@@ -126,7 +132,8 @@ def a_request_handles_each_of_its_filters(t):
 
 @case(v3="3.10.4-2 3.10.4-3", v5="3.10.4-2 3.10.4-3")
 def a_delivery_in_flight_outlives_its_subscription(t):
-    client, publisher = t.session().subscribe(t.topic, 2), t.connect()
+    client = t.session().subscribe(t.topic, 2)
+    publisher = t.connect()
     publisher.publish(t.topic, b"in flight", 2)
     message = client.next()
     client.unsubscribe(t.topic)
@@ -140,7 +147,9 @@ def a_delivery_in_flight_outlives_its_subscription(t):
 
 @case(v3="3.8.4-3", v5="3.8.4-3 3.8.4-4")
 def a_subscription_is_replaced_without_a_gap(t):
-    client, publisher, missing = t.connect(), t.connect(), set()
+    client = t.connect()
+    publisher = t.connect()
+    missing = set()
     for turn, qos in enumerate((0, 1, 0, 1)):
         client.subscribe(t.topic, qos)
         publisher.publish(t.topic, b"between")
@@ -160,7 +169,8 @@ def a_subscription_is_replaced_without_a_gap(t):
 
 @case(v3="3.3.5-1", v5="3.3.4-2")
 def overlapping_subscriptions_deliver_at_the_highest_qos(t):
-    client, publisher = t.connect(), t.connect()
+    client = t.connect()
+    publisher = t.connect()
     client.try_subscribe({t.topic: 0, f"{t.name}/+": 2, f"{t.name}/#": 1})
     for payload in (b"overlap", b"last"):
         publisher.publish(t.topic, payload, 2)
@@ -215,7 +225,8 @@ def a_shared_subscription_needs_a_plain_name_and_a_filter(t):
 
 @case(v5="4.8.2-3")
 def each_group_receives_each_message_once(t):
-    publisher, payloads = t.connect(), [b"%d" % number for number in range(10)]
+    publisher = t.connect()
+    payloads = [b"%d" % number for number in range(10)]
     publisher.publish(t.topic, b"retained", retain=True)
     members = [t.connect(receive_maximum=5).subscribe(f"$share/pair/{t.topic}") for _ in range(2)]
     alone = t.connect().subscribe(f"$share/alone/{t.name}/+", 0, subscription_id=7)
@@ -236,7 +247,8 @@ def a_message_that_a_member_rejects_is_discarded(t):
     shared = f"$share/g/{t.topic}"
     first = t.connect().subscribe(shared)
     t.connect().publish(t.topic, b"rejected")
-    message, second = first.next(), t.connect().subscribe(shared)
+    message = first.next()
+    second = t.connect().subscribe(shared)
     first.ack(Kind.PUBACK, message.id, 0x80)
     first.unsubscribe(shared)
     first.disconnect()
@@ -245,7 +257,8 @@ def a_message_that_a_member_rejects_is_discarded(t):
 
 @case(v5="")
 def a_shared_subscription_lasts_as_long_as_its_sessions(t):
-    shared, publisher = f"$share/g/{t.topic}", t.connect()
+    shared = f"$share/g/{t.topic}"
+    publisher = t.connect()
     t.session().subscribe(shared).disconnect()
     publisher.publish(t.topic, b"kept")
     client = t.session(present=True)

@@ -92,7 +92,9 @@ impl Client {
 
     /// The request for an operation of this client, unless the operation does not apply now.
     pub(super) fn start(&mut self, process: Process, step: usize, operation: &Operation) -> Option<Local> {
-        let (connection, channel, request) = (self.index as u64, 1, self.number());
+        let connection = self.index as u64;
+        let channel = 1;
+        let request = self.number();
         Some(match *operation {
             Operation::Publish { ref messages, .. } => {
                 let numbered = messages.iter().zip(0..).map(|(content, nth)| {

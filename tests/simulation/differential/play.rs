@@ -113,7 +113,8 @@ pub(super) fn play(program: &Program, is_disturbed: bool) -> Vec<Observation> {
             });
             std::mem::take(&mut client.seen)
         });
-        let (clients, dead_letters) = (clients.collect(), std::mem::take(&mut cluster.target.new));
+        let clients = clients.collect();
+        let dead_letters = std::mem::take(&mut cluster.target.new);
         let status = cluster.status();
         let has_counter_fallen = status.as_ref().is_some_and(|QueueStatus { totals, .. }| {
             let now = [totals.delivered, totals.delivered_no_ack, totals.redelivered, totals.got, totals.got_nothing];

@@ -137,7 +137,8 @@ pub(super) enum Disturbance {
 
 impl std::fmt::Debug for Declaration {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (rules, plain) = (format!("{:?}", self.rules), format!("{:?}", Rules::default()));
+        let rules = format!("{:?}", self.rules);
+        let plain = format!("{:?}", Rules::default());
         let plain: Vec<&str> = plain.split(", ").collect();
         let changed: Vec<&str> = rules.split(", ").filter(|field| !plain.contains(field)).collect();
         write!(f, "auto_delete: {}, rotates: {}, {}", self.auto_delete, self.rotates, changed.join(", "))
@@ -200,7 +201,8 @@ impl Declaration {
         if rng.percent(25) {
             rules.priorities = Priorities::UpTo(rng.between(1, 3) as u8);
         } else if rng.percent(40) {
-            (rules.priorities, rules.is_quorum) = (Priorities::NormalAndHigh, true);
+            rules.priorities = Priorities::NormalAndHigh;
+            rules.is_quorum = true;
             rules.max_returns_in_place = Some(rng.below(2) as u32);
         }
         if rng.percent(25) {
@@ -313,14 +315,18 @@ impl Program {
     /// and on the queue, expiry of messages, and turns among consumers or priorities.
     fn add_groups(&mut self, rng: &mut Rng) {
         let Declaration { rules, rotates, .. } = &mut self.queue;
-        (rules.message_ttl, rules.max_length, rules.max_bytes) = (None, None, None);
-        (rules.groups, *rotates) = (Some(GroupKey::Id.into()), false);
+        rules.message_ttl = None;
+        rules.max_length = None;
+        rules.max_bytes = None;
+        rules.groups = Some(GroupKey::Id.into());
+        *rotates = false;
         rules.priorities = Priorities::UpTo(rules.priorities.max_strict());
         for Step { operation, .. } in &mut self.steps {
             match operation {
                 Operation::Publish { messages, .. } => {
                     for message in messages {
-                        (message.ttl, message.group) = (None, rng.percent(80).then(|| rng.below(3) as i64));
+                        message.ttl = None;
+                        message.group = rng.percent(80).then(|| rng.below(3) as i64);
                     }
                 }
                 Operation::Consume { client, prefetch, priority, .. } => {

@@ -62,7 +62,8 @@ impl Timeline<'_> {
     }
 
     fn failure(&mut self, time: u64) {
-        let (node, nodes) = (self.node(time), self.nodes(time));
+        let node = self.node(time);
+        let nodes = self.nodes(time);
         let other = NodeId((node.0 + self.rng.below(nodes - 1)) % nodes + 1);
         let ms = self.rng.between(50, 2_500);
         let fault = match self.rng.below(100) {
@@ -86,13 +87,16 @@ impl Timeline<'_> {
     }
 
     fn partial_failure(&mut self, time: u64) {
-        let (node, delay, ms) = (self.node(time), self.rng.between(50, 300), self.rng.between(200, 2_500));
+        let node = self.node(time);
+        let delay = self.rng.between(50, 300);
+        let ms = self.rng.between(200, 2_500);
         let limp = self.rng.one_of([Limp::Disk(delay), Limp::Network(delay), Limp::Replication]);
         self.faults.push((time, Fault::Limp { node, limp, ms }));
     }
 
     fn change_of_leader(&mut self, time: u64) {
-        let (node, queue) = (self.node(time), self.queue());
+        let node = self.node(time);
+        let queue = self.queue();
         let fault = match self.rng.below(100) {
             0..5 => {
                 if self.family != Family::Lossless {
@@ -131,7 +135,9 @@ impl Timeline<'_> {
     }
 
     fn damage(&mut self, time: u64) {
-        let (node, queue, ms) = (self.node(time), self.queue(), self.downtime());
+        let node = self.node(time);
+        let queue = self.queue();
+        let ms = self.downtime();
         let entries = self.rng.one_of([1, 2, 5, 1_000]);
         match self.rng.below(10) {
             0..3 => self.faults.push((time, Fault::Corrupt { node, queue })),

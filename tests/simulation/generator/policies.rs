@@ -49,7 +49,8 @@ pub(super) fn next(current: &Mode, family: Family, nodes: u64, rng: &mut Rng) ->
     match current {
         // No queue moves, but backups may trail by more or by less.
         Mode::PrimaryBackup(current) if family == Family::Unclean && rng.percent(50) => {
-            let (max_lag, min_in_sync) = (Some(any_lag(rng)), MinInSync::Count(1));
+            let max_lag = Some(any_lag(rng));
+            let min_in_sync = MinInSync::Count(1);
             Mode::PrimaryBackup(PrimaryBackup { max_lag, min_in_sync, ..current.clone() })
         }
         _ => any(family, nodes, rng),

@@ -70,8 +70,8 @@ pub(super) struct Record {
 
 /// The batch with these records. A marker has none.
 pub(super) fn encode(records: &[Record], envelope: Envelope) -> Message {
-    let (batch, max_timestamp) =
-        (Some(records.len().max(1) as u32), Some(records.first().map_or(0, |it| it.timestamp)));
+    let batch = Some(records.len().max(1) as u32);
+    let max_timestamp = Some(records.first().map_or(0, |it| it.timestamp));
     let record = |(nth, it): (u8, &Record)| [nth, it.key, it.is_tombstone.into(), it.id as u8, (it.id >> 8) as u8];
     let envelope = Envelope { format: Format(9), batch, max_timestamp, ..envelope }.encode();
     Message { envelope, body: (0..).zip(records).flat_map(record).collect(), ..Message::default() }

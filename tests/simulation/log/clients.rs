@@ -157,7 +157,8 @@ impl Clients {
             _ if actor < CONSUMER => {
                 let isolation = [Isolation::Visible, Isolation::Committed][actor - PRODUCERS];
                 let from = Start::Offset(Offset(self.readers[actor - PRODUCERS].next));
-                let (max_bytes, wait_ms) = (self.rng.between(1, 400) as u32, self.rng.below(300) as u32);
+                let max_bytes = self.rng.between(1, 400) as u32;
+                let wait_ms = self.rng.below(300) as u32;
                 let fetch = Fetch { max_bytes, wait_ms, isolation, ..Fetch::new(from) };
                 Some(Local::Fetch { connection, channel: 1, request: 0, fetch })
             }
@@ -211,7 +212,9 @@ impl Clients {
             // As after a timeout, the transaction is aborted with a new epoch while its requests are under way.
             Step::Begin | Step::Write(_) if actor > 0 && self.rng.below(12) == 0 => {
                 let writer = &mut self.writers[actor];
-                (writer.step, writer.epoch, writer.sequence) = (Step::End(Part::Abort), writer.epoch + 1, 0);
+                writer.step = Step::End(Part::Abort);
+                writer.epoch = writer.epoch + 1;
+                writer.sequence = 0;
                 self.current[actor].0 += 1;
             }
             _ => {}
@@ -285,7 +288,8 @@ impl Clients {
 
 impl crate::cluster::Clients for Clients {
     fn hear(&mut self, process: Process, connection: usize, event: ToChannel) -> Requests {
-        let ((actor, request), id) = (self.attempts[connection], connection as u64);
+        let (actor, request) = self.attempts[connection];
+        let id = connection as u64;
         match &event {
             ToChannel::Fetched { fetched, .. } if actor == ACTORS => self.probed = Some((**fetched).clone()),
             ToChannel::Named { answer: NamedAnswer::Bounds(bounds), .. } => {
@@ -297,8 +301,8 @@ impl crate::cluster::Clients for Clients {
                     self.on_message(2, *offset, message, &mut Vec::new());
                     self.readers[2].next = offset.0 + message.span();
                 }
-                let (key, count) =
-                    (ConsumerKey { process, connection: id, channel: 1, number: id }, messages.len() as u32);
+                let key = ConsumerKey { process, connection: id, channel: 1, number: id };
+                let count = messages.len() as u32;
                 return vec![(QUEUE, Local::Written(key, count)), (QUEUE, Local::Acknowledged(key, count))];
             }
             ToChannel::Named { answer, .. } if actor == ACTORS - 1 => {
@@ -313,10 +317,12 @@ impl crate::cluster::Clients for Clients {
             }
             _ if request != self.current[actor].0 => {}
             ToChannel::Fetched { fetched, .. } => {
-                let (reader, mut aborted) = (actor - PRODUCERS, fetched.aborted.clone());
+                let reader = actor - PRODUCERS;
+                let mut aborted = fetched.aborted.clone();
                 self.readers[reader].aborting.clear();
                 fetched.messages.iter().for_each(|it| self.on_message(reader, it.offset, &it.message, &mut aborted));
-                (self.readers[reader].next, self.current[actor]) = (fetched.next.0, (request + 1, None));
+                self.readers[reader].next = fetched.next.0;
+                self.current[actor] = (request + 1, None);
             }
             _ => {
                 self.on_written(actor, &event);

@@ -34,7 +34,8 @@ struct Coverage {
 }
 
 fn run(seed: u64) -> Result<Coverage, String> {
-    let (mut rng, is_compacted) = (Rng::new(seed), seed % 2 == 1);
+    let mut rng = Rng::new(seed);
+    let is_compacted = seed % 2 == 1;
     let compaction =
         is_compacted.then_some(KeyCompaction { tombstone_retention: TOMBSTONE_RETENTION, ..KeyCompaction::default() });
     let expires_aborts = is_compacted && seed % 4 == 1;
@@ -44,7 +45,9 @@ fn run(seed: u64) -> Result<Coverage, String> {
         ..Rules::default()
     };
     let mut cluster = Cluster::with_settings(seed, true, rules, false, Clients::new(seed), |settings| {
-        (settings.codec, settings.cleaner_delay, settings.cleaner_bytes) = (&batch::BatchCodec, 200 * MS, 2_000);
+        settings.codec = &batch::BatchCodec;
+        settings.cleaner_delay = 200 * MS;
+        settings.cleaner_bytes = 2_000;
         settings.cleaner_keys = rng.pick(&[8, 1_000]).unwrap_or(8);
         settings.read_bytes = rng.pick(&[300, 20_000]).unwrap_or(300);
         settings.queue_cache = 4 * settings.read_bytes;
@@ -102,7 +105,8 @@ fn run(seed: u64) -> Result<Coverage, String> {
 fn act(cluster: &mut Cluster<Clients>, actor: usize, node: usize) {
     let node = Clients::home(actor).unwrap_or(node);
     if cluster.is_up(node) {
-        let (process, now) = (cluster.process(node), cluster.now);
+        let process = cluster.process(node);
+        let now = cluster.now;
         cluster.clients.act(actor, process, now).into_iter().for_each(|(queue, it)| cluster.request(node, queue, it));
     }
 }
@@ -120,7 +124,8 @@ fn probe(cluster: &mut Cluster<Clients>, node: usize, probe: Probe) -> Result<wa
 }
 
 fn read_all(cluster: &mut Cluster<Clients>, rng: &mut Rng) -> Result<BTreeMap<u64, Record>, String> {
-    let (mut found, mut from) = (BTreeMap::new(), Start::First);
+    let mut found = BTreeMap::new();
+    let mut from = Start::First;
     loop {
         let fetched = probe(cluster, rng.below(NODES as u64) as usize, Probe::Fetch(Fetch::new(from)))?;
         found.extend(fetched.messages.iter().flat_map(|stored| batch::records(stored.offset, &stored.message)));

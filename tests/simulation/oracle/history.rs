@@ -199,7 +199,8 @@ impl History {
         let kept = kept(entry);
         for (offset, message) in record::messages(bytes).map_err(malformed)? {
             let id = super::id(&message);
-            let (offset, time) = (offset.0, entry.time);
+            let offset = offset.0;
+            let time = entry.time;
             // A message that was refused and only moves on does not count as taken.
             if let Some(value) = rules::value(rules, &message).filter(|_| !kept.contains(&offset)) {
                 let window = rules.deduplicate.map_or(0, |dedup| dedup.cache.window);
@@ -208,7 +209,8 @@ impl History {
                     return Err(violation!(Duplicate, "{offset} has the value of another one, {value}"));
                 }
             }
-            let (epoch, wait) = (entry.position.epoch, rules::wait(rules, &message));
+            let epoch = entry.position.epoch;
+            let wait = rules::wait(rules, &message);
             self.messages.insert(offset, Known { id, epoch, time, wait, group: rules::group(rules, &message) });
             if let Some(other) = self.offsets.insert(id, offset) {
                 return Err(violation!(Duplicate, "message {id} is at {other} and at {offset}"));

@@ -121,7 +121,8 @@ pub(super) fn given_out_again(
         if history.entry(index).is_some_and(|(_, known)| record::is_same(known, bytes)) {
             continue;
         }
-        let (earlier, later) = (nth.min(other), nth.max(other));
+        let earlier = nth.min(other);
+        let later = nth.max(other);
         for (offset, known) in history.messages.range(offsets.clone()) {
             let inherited = |by: &Takeover| histories[later].messages.get(offset).is_some_and(|m| m.epoch < by.epoch);
             let between = partings[earlier..later].iter().map(|parting| &parting.takeover);

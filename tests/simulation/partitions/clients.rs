@@ -123,7 +123,9 @@ impl Clients {
     /// One random operation of a client. While draining, only client 0 consumes, with the smallest prefetch.
     pub(super) fn act(&mut self, index: usize, process: Process, is_draining: bool) -> Requests {
         self.numbers += 1;
-        let (connection, channel, number) = (index as u64, 1, self.numbers);
+        let connection = index as u64;
+        let channel = 1;
+        let number = self.numbers;
         let key = |number| ConsumerKey { process, connection, channel, number };
         let client = &mut self.clients[index];
         let session = Session::new(process, connection, channel, client.opened);
@@ -138,7 +140,8 @@ impl Clients {
             (40..80, _) => return self.settle(index, is_draining),
             (80..90, None) => {
                 let prefetch = if is_draining { 1 } else { self.rng.pick(&[0, 1, 2, 5, 20]).unwrap_or(1) };
-                (client.consumer, client.is_attached) = (Some((number, prefetch)), false);
+                client.consumer = Some((number, prefetch));
+                client.is_attached = false;
                 let spec = ConsumerSpec { prefetch, ..ConsumerSpec::new(key(number)) };
                 Local::Consume { spec: Box::new(spec), cancel_on_failover: !is_draining && self.rng.percent(20) }
             }
@@ -165,7 +168,8 @@ impl Clients {
             let group = self.rng.percent(85).then(|| self.rng.below(GROUPS));
             let headers = group.map(|group| FieldTable::from([("x-group-id", Value::I64(group as i64))]));
             let properties = PropertiesBuilder { headers, ..PropertiesBuilder::default() }.encode();
-            let (client, id) = (&mut self.clients[index], self.messages.len());
+            let client = &mut self.clients[index];
+            let id = self.messages.len();
             client.sequence += 1;
             client.unconfirmed.insert(client.sequence, id);
             messages
@@ -199,9 +203,10 @@ impl Clients {
 
     /// Checks a delivery against the order, the exclusivity of its group, and the consumer's prefetch.
     fn receive(&mut self, index: usize, held: UnackedDelivery) {
-        let (id, Published { session, group, acknowledged_at, acknowledged_by, .. }) =
-            (held.message, &self.messages[held.message]);
-        let (session, group) = (*session, *group);
+        let id = held.message;
+        let Published { session, group, acknowledged_at, acknowledged_by, .. } = &self.messages[held.message];
+        let session = *session;
+        let group = *group;
         let may_repeat = acknowledged_by.is_some_and(|consumer| self.cancelled.contains(&consumer))
             || acknowledged_at.is_none_or(|node| self.crashed.contains(&node));
         self.check(may_repeat, |_| violation!(Redelivered, "message {id} was delivered after its acknowledgement"));

@@ -46,7 +46,9 @@ impl warren_history::History for History {
 }
 
 pub(super) fn generate(seed: u64) -> History {
-    let (mut rng, mut steps, mut count) = (Rng::new(seed), Vec::new(), 1);
+    let mut rng = Rng::new(seed);
+    let mut steps = Vec::new();
+    let mut count = 1;
     // Half of the runs have no crashes, and so must not deliver any acknowledged message again.
     let has_crashes = seed % 2 == 1;
     for _ in 0..ROUNDS {
@@ -54,7 +56,8 @@ pub(super) fn generate(seed: u64) -> History {
         match rng.below(100) {
             0..3 if count < 8 => {
                 // Publishes of a node that lags are routed under the old count.
-                let (ms, more) = (rng.between(0, 250), rng.between(1, 3));
+                let ms = rng.between(0, 250);
+                let more = rng.between(1, 3);
                 count += more;
                 steps.extend([(Step::SlowCatalog { node, ms }, 0), (Step::AddPartitions(more as u32), 0)]);
                 steps.extend((0..rng.below(12)).map(|_| (Step::Act(node), ms * MS / 10)));

@@ -47,7 +47,8 @@ enum Kind {
 fn run(history: &History) -> Result<Coverage, Violation> {
     let rules = Rules { groups: Some(GroupKey::Id.into()), cluster_version: FORMAT_3, ..Rules::default() };
     let mut cluster = Cluster::new(history.jitter, true, rules, false, Clients::new(history.jitter));
-    let (mut coverage, mut count) = (Coverage::default(), 1);
+    let mut coverage = Coverage::default();
+    let mut count = 1;
     for &(step, pause) in &history.steps {
         match step {
             Step::Act(client) => act(&mut cluster, client, false),

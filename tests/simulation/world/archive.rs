@@ -72,7 +72,8 @@ impl World {
         for (queue, progress) in up.archives.clone() {
             let Some(progress) = progress.filter(|it| it.may_archive && !self.is_bucket_down()) else { continue };
             for (change, entries) in self.due_changes(node, queue, &progress) {
-                let (delay, epoch) = (self.bucket_delay(), progress.epoch);
+                let delay = self.bucket_delay();
+                let epoch = progress.epoch;
                 self.at(delay, node, Event::Bucket(Box::new(Request { queue, epoch, change, entries })));
             }
         }
@@ -81,7 +82,8 @@ impl World {
     fn due_changes(&mut self, node: usize, queue: QueueId, progress: &ArchiveProgress) -> Vec<(Change, Vec<Bytes>)> {
         let Node { up, disk, .. } = &self.nodes[node];
         let Some(replica) = up.as_ref().and_then(|up| up.shard.replica(queue)) else { return Vec::new() };
-        let (mut changes, mut upload) = (Vec::new(), None);
+        let mut changes = Vec::new();
+        let mut upload = None;
         if progress.is_archiving && progress.has_unarchived_changes {
             let first = progress.unarchived.start;
             let mut entries = disk.read(queue, first, self.rng.one_of([1_000, 50_000]));
@@ -108,7 +110,8 @@ impl World {
 
     /// Carries out a request, and proposes its change unless the reply is lost.
     pub(super) fn complete_request(&mut self, node: usize, Request { queue, epoch, change, entries }: Request) {
-        let (bucket, counts) = (&mut self.bucket, &mut self.counts.archive);
+        let bucket = &mut self.bucket;
+        let counts = &mut self.counts.archive;
         match change {
             Change::Uploaded { writer, first, .. } => {
                 bucket.entries.extend((first.0..).map(|index| (queue, writer, Index(index))).zip(entries));
@@ -134,7 +137,8 @@ impl World {
             self.oracle.fail(|| violation!(Invariant, "the bucket cannot serve {read:?}"));
         }
         self.bucket.lost.extend(self.bucket.next_loss.take().map(|micros| ((queue, first), self.now + micros)));
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for index in (first.0..=run.last.0).map(Index).take(self.rng.one_of([1, 5, 100])) {
             let Some(entry) = self.bucket.entries.get(&(queue, run.writer, index)) else { break };
             let is_lost = self.bucket.lost.get(&(queue, index)).is_some_and(|until| self.now < *until);

@@ -30,7 +30,8 @@ impl World {
             return self.at(50 * MS, node, Event::Boot);
         }
         self.nodes[node].boot += 1;
-        let (incarnation, boot) = (Incarnation(self.nodes[node].incarnation), Boot(self.nodes[node].boot));
+        let incarnation = Incarnation(self.nodes[node].incarnation);
+        let boot = Boot(self.nodes[node].boot);
         let process = Process { node: NodeId(node as u64 + 1), incarnation, boot };
         let mut shard = Shard::new(process, self.settings.clone());
         let mut damaged = Vec::new();

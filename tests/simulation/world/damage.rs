@@ -117,7 +117,9 @@ impl World {
         self.crash(node, down);
         let it = &mut self.nodes[node];
         damage(&mut it.disk);
-        (it.incarnation, it.boot, it.stored) = (it.incarnation + 1_000, 1, 0);
+        it.incarnation = it.incarnation + 1_000;
+        it.boot = 1;
+        it.stored = 0;
         // The catalog learns of the new disk before anybody counts on the old one.
         let process = Process { node: id, incarnation: Incarnation(it.incarnation), boot: Boot(1) };
         self.register(process, Vec::new());

@@ -41,8 +41,10 @@ impl World {
 
     fn report(&mut self, node: usize) -> Option<(Process, Report)> {
         let up = self.nodes[node].up.as_ref()?;
-        let (process, expired_for) = (up.process, self.nodes[node].moment(self.now).saturating_sub(up.lease));
-        let (id, others) = (|other: usize| NodeId(other as u64 + 1), (0..self.nodes.len()).filter(|it| *it != node));
+        let process = up.process;
+        let expired_for = self.nodes[node].moment(self.now).saturating_sub(up.lease);
+        let id = |other: usize| NodeId(other as u64 + 1);
+        let others = (0..self.nodes.len()).filter(|it| *it != node);
         let path = |other: usize| match self.net.flows_both(node, other, self.now) {
             true => Path::RoundTrip(MS + self.network_delay(node) + self.network_delay(other)),
             false => Path::Silent,
@@ -53,7 +55,8 @@ impl World {
             link.up[end]
         };
         let links = Some(others.filter(is_linked).map(id).collect());
-        let (sync, lease_gap) = (2 * MS + self.sync_delay(node), expired_for.div_ceil(1_000 * MS).min(MAX_LEASE_GAP));
+        let sync = 2 * MS + self.sync_delay(node);
+        let lease_gap = expired_for.div_ceil(1_000 * MS).min(MAX_LEASE_GAP);
         Some((process, Report { sync: Some(sync), tolerance: TOLERANCE, lease_gap, paths, links, ..Report::default() }))
     }
 

@@ -19,7 +19,8 @@ impl World {
             self.at(50 * MS, a, Event::Connect { peer: b });
             return;
         }
-        let (first, second) = (self.rng.between(1, 10 * MS), self.rng.between(1, 10 * MS));
+        let first = self.rng.between(1, 10 * MS);
+        let second = self.rng.between(1, 10 * MS);
         let (link, end) = self.net.link(a, b);
         link.session += 1;
         link.whole = true;
@@ -46,7 +47,8 @@ impl World {
 
     /// Ends the session. Each end learns of it within `notice`.
     pub(super) fn break_link(&mut self, a: usize, b: usize, notice: u64) {
-        let (first, second) = (self.rng.below(notice + 1), self.rng.below(notice + 1));
+        let first = self.rng.below(notice + 1);
+        let second = self.rng.below(notice + 1);
         let cuts = [self.rng.below(2 * MS), self.rng.below(2 * MS)];
         let now = self.now;
         let (link, _) = self.net.link(a, b);

@@ -57,7 +57,8 @@ impl World {
         if !matches!(mode, Some(Mode::Mirror(Mirror { replicas: Replicas::Count(_), .. }))) {
             return None;
         }
-        let (replicas, nodes) = (&self.catalog.queues.get(&queue)?.replicas, self.nodes.len() as u64);
+        let replicas = &self.catalog.queues.get(&queue)?.replicas;
+        let nodes = self.nodes.len() as u64;
         let to = (0..nodes).map(|step| NodeId((from.0 + step) % nodes + 1)).find(|node| !replicas.contains(node))?;
         Some(QueueMove { queue, add: vec![to], drop: vec![from], leader: leads.then_some(to) })
     }

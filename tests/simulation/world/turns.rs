@@ -145,7 +145,10 @@ impl World {
                 continue;
             }
             let delay = self.rng.between(50, 3 * MS);
-            let (request, queue, first, max_bytes) = (read.request, read.queue, read.first, read.max_bytes);
+            let request = read.request;
+            let queue = read.queue;
+            let first = read.first;
+            let max_bytes = read.max_bytes;
             self.at(delay, node, Event::Read { request, queue, first, max_bytes });
         }
         for (queue, said) in transfers {

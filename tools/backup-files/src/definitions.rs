@@ -27,7 +27,8 @@ const CHANGEABLE: [(&str, &str); 3] = [("users", "user"), ("policies", "policy")
 /// The definitions that belong to this scope. Users, and what they may do, belong to the cluster.
 pub(super) fn within(mut all: Value, scope: &Scope) -> Value {
     let Some(vhost) = &scope.vhost else { return all };
-    let (queue, orders) = (scope.queue.as_ref(), topics::orders(&all));
+    let queue = scope.queue.as_ref();
+    let orders = topics::orders(&all);
     let partitions = queue.into_iter().flat_map(|name| topics::streams_of(&all, vhost, name));
     let queues: BTreeSet<String> = partitions.map(str::to_owned).chain(queue.cloned()).collect();
     let is_selected = |name: &Value| name.as_str().is_some_and(|name| queues.contains(name));
@@ -54,12 +55,14 @@ pub(super) fn within(mut all: Value, scope: &Scope) -> Value {
 
 /// The definitions that `there` lacks, and the names of those that differ there.
 pub(super) fn lacking(mut all: Value, there: &Value) -> (Value, Vec<String>) {
-    let (mut lacking, mut differ) = (Map::new(), Vec::new());
+    let mut lacking = Map::new();
+    let mut differ = Vec::new();
     for (kind, keys) in KEYS {
         let key = |row: &Value| keys.iter().map(|key| row[*key].to_string()).collect::<Vec<_>>();
         let known: BTreeMap<Vec<String>, &Value> =
             there[kind].as_array().into_iter().flatten().map(|row| (key(row), row)).collect();
-        let (mut new, says) = (Vec::new(), CHANGEABLE.iter().find(|(changeable, _)| *changeable == kind));
+        let mut new = Vec::new();
+        let says = CHANGEABLE.iter().find(|(changeable, _)| *changeable == kind);
         for row in all[kind].as_array().into_iter().flatten() {
             match (known.get(&key(row)), says) {
                 (None, _) => new.push(row.clone()),

@@ -43,7 +43,8 @@ impl Earlier {
         if found.peek().is_none() {
             return Ok(None);
         }
-        let (mut missing, mut writer) = (wanted.clone(), Writer::new(queue.id));
+        let mut missing = wanted.clone();
+        let mut writer = Writer::new(queue.id);
         let mut add = |(saved, record): (Saved, Bytes), writer: &mut Writer, target: &mut Target| {
             missing.remove(saved.offsets());
             writer.add(saved.offsets(), &record, target)
@@ -88,9 +89,11 @@ mod tests {
     /// Backs up a queue of which these messages are readable, and returns the numbers in the result with the missing ones.
     fn back_up(path: &Path, readable: Option<&[u64]>, missing: &[(u64, u64)]) -> (Vec<u64>, Vec<(u64, u64)>) {
         let mut target = Target::open(path, &Scope::default()).unwrap();
-        let (earlier, mut writer) = (target.take_earlier("cluster", 7).unwrap(), Writer::new(1));
+        let earlier = target.take_earlier("cluster", 7).unwrap();
+        let mut writer = Writer::new(1);
         for number in readable.unwrap_or_default() {
-            let (mut record, message) = (BytesMut::new(), Message::default());
+            let mut record = BytesMut::new();
+            let message = Message::default();
             Record::Message(Saved { offset: Offset(*number), time: 1, message }).encode(&mut record);
             writer.add(*number..number + 1, &record, &mut target).unwrap();
         }

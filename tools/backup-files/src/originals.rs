@@ -112,7 +112,8 @@ pub(super) fn find(
         }
     }
     let streams: Vec<(&str, &str)> = super::topics::streams(&plan.definitions).collect();
-    let (mut originals, mut current) = (BTreeMap::new(), 0);
+    let mut originals = BTreeMap::new();
+    let mut current = 0;
     while !open.is_empty() {
         match decode(records.next()?).map_err(|error| broken(&error.to_string()))? {
             Record::Queue(queue) => current = queue.0,

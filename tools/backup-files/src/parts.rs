@@ -121,7 +121,8 @@ mod tests {
 
     /// The files of these messages, each with a number and a size.
     fn files(messages: &[(u64, usize)]) -> Vec<SavedFile> {
-        let (mut part, mut files) = (Part::default(), Vec::new());
+        let mut part = Part::default();
+        let mut files = Vec::new();
         for (number, size) in messages {
             if part.ends_before(*number, *size) {
                 files.extend(std::mem::take(&mut part).file(1));
@@ -142,7 +143,8 @@ mod tests {
             first in any::<u32>(), size in 1_000usize..2_000_000, gone in 0usize..3_000, new in 0usize..100,
         ) {
             let all: Vec<(u64, usize)> = (u64::from(first)..).take(3_000 + new).map(|number| (number, size)).collect();
-            let (before, after) = (files(&all[..3_000]), files(&all[gone..]));
+            let before = files(&all[..3_000]);
+            let after = files(&all[gone..]);
             let numbers = |files: &[SavedFile]| files.iter().map(SavedFile::messages).sum::<u64>();
             prop_assert_eq!((numbers(&before), numbers(&after)), (3_000, (3_000 + new - gone) as u64));
             let known: BTreeSet<&String> = before.iter().map(|file| &file.name).collect();

@@ -152,7 +152,9 @@ impl Past {
         let Note::Read { next, missing, state, saved_state } = serde_json::from_value(contents.note)? else {
             return Err(ErrorKind::InvalidData.into());
         };
-        (queue.next, queue.missing, queue.time) = (next, missing, contents.ends_at.unwrap_or(queue.time));
+        queue.next = next;
+        queue.missing = missing;
+        queue.time = contents.ends_at.unwrap_or(queue.time);
         [queue.state, queue.saved_state] = [state, saved_state].map(|records| {
             state_file(queue.id, &records)
                 .inspect(|file| _ = self.files.insert(file.name.clone(), File::State(records)))

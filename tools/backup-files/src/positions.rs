@@ -40,7 +40,8 @@ pub(super) fn end_record(queue: &SavedQueue) -> Option<BytesMut> {
     if queue.files.iter().flat_map(|file| &file.numbers).any(|(_, last)| last + 1 == queue.next) {
         return None;
     }
-    let (mut state, mut record) = (StreamState::default(), BytesMut::new());
+    let mut state = StreamState::default();
+    let mut record = BytesMut::new();
     state.next.0 = queue.next;
     Record::State(state).encode(&mut record);
     Some(record)
@@ -49,7 +50,9 @@ pub(super) fn end_record(queue: &SavedQueue) -> Option<BytesMut> {
 /// The records of a stream's state with all positions at `offset`, and the number of positions. `None` if a record is
 /// not a valid state.
 pub(super) fn move_all(records: &[u8], offset: u64) -> Option<(BytesMut, usize)> {
-    let (mut records, mut moved, mut count) = (BytesMut::from(records), BytesMut::new(), 0);
+    let mut records = BytesMut::from(records);
+    let mut moved = BytesMut::new();
+    let mut count = 0;
     while let Some(record) = take(&mut records).ok()? {
         let Record::State(mut state) = decode(record).ok()? else { return None };
         count += state.move_positions(Offset(offset));

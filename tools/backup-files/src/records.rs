@@ -55,7 +55,8 @@ impl<R: Read> Records<R> {
 
 /// The intact messages among the bytes of a file, each with its encoded record.
 pub(super) fn messages(bytes: &[u8]) -> Vec<(Saved, Bytes)> {
-    let (mut buffer, mut found) = (BytesMut::from(bytes), Vec::new());
+    let mut buffer = BytesMut::from(bytes);
+    let mut found = Vec::new();
     loop {
         match take(&mut buffer) {
             Ok(Some(record)) => {

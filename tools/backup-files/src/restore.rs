@@ -283,7 +283,9 @@ impl Restore<'_> {
 
     fn queue(&self, queue: &SavedQueue, progress: &impl Fn(u64)) -> QueueOutcome {
         let SavedQueue { vhost, name, next, time, missing, files, .. } = queue;
-        let (vhost, name, missing) = (vhost.clone(), name.clone(), missing.clone());
+        let vhost = vhost.clone();
+        let name = name.clone();
+        let missing = missing.clone();
         let mut outcome = QueueOutcome {
             vhost,
             name,
@@ -304,7 +306,8 @@ impl Restore<'_> {
         present.iter().flat_map(|present| present.iter()).for_each(|range| absent.remove(range));
         let skipped = outcome.messages - absent.len();
         if self.originals.is_same_cluster {
-            (outcome.is_original, outcome.present) = (present.is_some(), skipped);
+            outcome.is_original = present.is_some();
+            outcome.present = skipped;
         } else {
             // A stream may have them from an interrupted restore, which has yet to restore its state.
             outcome.known = skipped;
@@ -413,7 +416,8 @@ impl Restore<'_> {
 /// Processes the items on up to `jobs` threads. The results are in any order.
 pub(super) fn in_parallel<T: Send, R: Send>(items: Vec<T>, jobs: usize, work: impl Fn(T) -> R + Sync) -> Vec<R> {
     let threads = jobs.max(1).min(items.len());
-    let (left, done) = (Mutex::new(items.into_iter()), Mutex::new(Vec::new()));
+    let left = Mutex::new(items.into_iter());
+    let done = Mutex::new(Vec::new());
     // If a thread panics, the others continue and the scope propagates the panic.
     let next = || left.lock().ok()?.next();
     std::thread::scope(|scope| {
@@ -465,7 +469,8 @@ impl RequestBody<'_> {
         if self.wanted.is_none() && !file.sha256.is_empty() && sha256(&bytes) == file.sha256 {
             return bytes.into();
         }
-        let (mut intact, mut missing) = (BytesMut::new(), file.set());
+        let mut intact = BytesMut::new();
+        let mut missing = file.set();
         for (saved, record) in records::messages(&bytes) {
             if missing.contains(saved.offset.0) && self.wanted.as_ref().is_none_or(|it| it.contains(saved.offset.0)) {
                 intact.extend_from_slice(&record);

@@ -61,7 +61,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     let mut open: BTreeMap<u64, Writer> = BTreeMap::new();
     let mut ended: BTreeMap<u64, Result<SavedQueue, ReadError>> = BTreeMap::new();
     let planned: BTreeMap<u64, &PlannedQueue> = plan.queues.iter().map(|queue| (queue.id, queue)).collect();
-    let (mut current, mut messages) = (0, 0);
+    let mut current = 0;
+    let mut messages = 0;
     loop {
         let record = records.next()?;
         match decode(record.clone()).map_err(|error| broken(&error.to_string()))? {
@@ -79,7 +80,8 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
                 let state = store_state(&mut target, current, &state)?;
                 let saved_state = store_state(&mut target, current, &saved_state)?;
                 if let Some(PlannedQueue { id, vhost, name, .. }) = planned.get(&current) {
-                    let (vhost, name) = (vhost.clone(), name.clone());
+                    let vhost = vhost.clone();
+                    let name = name.clone();
                     ended.insert(
                         *id,
                         Ok(SavedQueue {
@@ -138,7 +140,9 @@ pub fn save(client: &Client, scope: Scope, mut target: Target, progress: impl Fn
     summary.queues = by_queue(&queues).count();
     summary.messages = queues.iter().map(SavedQueue::messages).sum();
     [summary.written, summary.unchanged] = target.files;
-    let (cluster, number, time) = (plan.cluster, plan.number, plan.time);
+    let cluster = plan.cluster;
+    let number = plan.number;
+    let time = plan.time;
     let definitions = within(plan.definitions, &scope);
     let manifest = Manifest { format: FORMAT, cluster, number, scope, time, queues, unread: summary.unread.clone() };
     target.finish(&manifest, &definitions)?;

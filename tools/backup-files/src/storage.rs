@@ -153,8 +153,8 @@ impl Target {
     /// Completes the backup. Files that only the previous backup used are removed.
     pub(super) fn finish(mut self, manifest: &Manifest, definitions: &Value) -> Result<(), BackupError> {
         let text = |value: serde_json::Result<Vec<u8>>| value.map_err(|error| file_error(&self.path, error));
-        let (definitions, list) =
-            (text(serde_json::to_vec_pretty(definitions))?, text(serde_json::to_vec_pretty(manifest))?);
+        let definitions = text(serde_json::to_vec_pretty(definitions))?;
+        let list = text(serde_json::to_vec_pretty(manifest))?;
         if self.has_unrelated && !manifest.unread.is_empty() {
             return Err(BackupError::Broken("some queues could not be read".to_owned()));
         }

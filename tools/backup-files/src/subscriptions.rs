@@ -16,7 +16,8 @@ pub(super) fn bind_without_prefix(definitions: &mut Value) {
         .filter(|binding| binding["source"] == TOPIC_EXCHANGE && binding["destination_type"] == "queue")
         .filter(|binding| subscriptions.contains(&(binding["vhost"].as_str(), binding["destination"].as_str())))
         .filter_map(|binding| {
-            let (key, mut binding) = (strip_topic_prefix(binding["routing_key"].as_str()?)?, binding.clone());
+            let key = strip_topic_prefix(binding["routing_key"].as_str()?)?;
+            let mut binding = binding.clone();
             binding["routing_key"] = key.into();
             Some(binding)
         })

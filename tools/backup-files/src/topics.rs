@@ -51,7 +51,8 @@ type Orders = BTreeMap<(String, String), BTreeSet<i64>>;
 
 pub(super) fn orders(definitions: &Value) -> Orders {
     let of_exchange = |row: &Value| {
-        let ((vhost, name), missing) = (name_of(row)?, rows(&row["arguments"], MISSING_PARTITIONS));
+        let (vhost, name) = name_of(row)?;
+        let missing = rows(&row["arguments"], MISSING_PARTITIONS);
         Some(((vhost.to_owned(), name.to_owned()), missing.filter_map(Value::as_i64).collect()))
     };
     let direct = rows(definitions, "exchanges").filter(|row| row["type"] == "direct");
@@ -84,7 +85,9 @@ pub(super) fn list_omitted(selected: &mut Value, mut all: Orders) {
 /// Binds each plain stream of the backup as partition 0 of its topic, if the topic has grown since and lacks that
 /// partition. Otherwise the super stream would hide the restored stream.
 pub(super) fn bind_first_partitions(backup: &mut Value, cluster: &Value) {
-    let (saved, existing, all) = (orders(backup), bound(cluster), orders(cluster));
+    let saved = orders(backup);
+    let existing = bound(cluster);
+    let all = orders(cluster);
     let has_lost_first = |vhost: &str, topic: &str| {
         let key = (vhost.to_owned(), topic.to_owned());
         let lowest = existing.iter().find(|(place, _)| (place.0, place.1) == (vhost, topic));
@@ -109,14 +112,17 @@ pub(super) fn bind_first_partitions(backup: &mut Value, cluster: &Value) {
 
 /// Describes each partition of the backup that would get another number in an existing topic.
 fn renumbered(backup: &Value, cluster: &Value) -> Vec<String> {
-    let (saved, mut merged, existing) = (orders(backup), orders(cluster), bound(cluster));
+    let saved = orders(backup);
+    let mut merged = orders(cluster);
+    let existing = bound(cluster);
     let added: Vec<_> = bound(backup).difference(&existing).map(|(place, _)| *place).collect();
     for (vhost, topic, order) in &added {
         merged.entry(((*vhost).to_owned(), (*topic).to_owned())).and_modify(|orders| _ = orders.insert(*order));
     }
     let conflict = |(vhost, topic, order): Place<'_>| {
         let number = |all: &Orders| Some(all.get(&(vhost.to_owned(), topic.to_owned()))?.range(..order).count());
-        let (before, after) = (number(&saved)?, number(&merged)?);
+        let before = number(&saved)?;
+        let after = number(&merged)?;
         (before != after).then(|| format!("partition {before} of '{topic}' in vhost '{vhost}' would become {after}"))
     };
     added.into_iter().filter_map(conflict).collect()
@@ -134,7 +140,8 @@ fn partitions(definitions: &Value) -> BTreeSet<(Place<'_>, &str)> {
 
 /// Describes each partition of the backup whose messages would end up in another partition or topic of the cluster.
 pub(super) fn conflicts(backup: &Value, cluster: &Value) -> Vec<String> {
-    let (saved, existing) = (partitions(backup), partitions(cluster));
+    let saved = partitions(backup);
+    let existing = partitions(cluster);
     let by_place: BTreeMap<_, _> = existing.iter().copied().collect();
     let by_stream: BTreeMap<_, _> = bound(cluster).into_iter().map(|(place, name)| ((place.0, name), place)).collect();
     let conflict = |&(place, stream): &(Place<'_>, &str)| {
@@ -181,8 +188,10 @@ mod tests {
 
     #[test]
     fn only_partitions_that_would_change_their_place_conflict() {
-        let (single, grown) = (definitions(&["a"], "a", &[]), definitions(&[], "a", &["a", "a-1"]));
-        let (created, numbered) = (definitions(&[], "a", &["a-0", "a-1"]), definitions(&["a-1"], "a", &[]));
+        let single = definitions(&["a"], "a", &[]);
+        let grown = definitions(&[], "a", &["a", "a-1"]);
+        let created = definitions(&[], "a", &["a-0", "a-1"]);
+        let numbered = definitions(&["a-1"], "a", &[]);
         for (backup, cluster, count) in [
             (&grown, &json!({}), 0),
             (&grown, &grown, 0),

@@ -124,7 +124,8 @@ impl Context {
         if self.format != Format::Json {
             return Error::Unavailable(message);
         }
-        (details["result"], details["message"]) = ("error".into(), message.into());
+        details["result"] = "error".into();
+        details["message"] = message.into();
         Error::Document(details)
     }
 

@@ -77,7 +77,8 @@ impl Remote {
     fn greet(&self, socket: TcpStream, trust: &Trust) -> io::Result<(String, BlockingStream)> {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(self.timeout))?;
-        let (mut stream, mut name) = (seal_blocking(socket, trust)?, String::new());
+        let mut stream = seal_blocking(socket, trust)?;
+        let mut name = String::new();
         BufReader::new((&mut stream).take(MAX_GREETING)).read_line(&mut name)?;
         Ok((name.trim_end().to_owned(), stream))
     }

@@ -75,7 +75,9 @@ impl Evidence {
         interrupts: &Interrupts,
         mut observe: impl FnMut() -> Result<Observation, FaultError>,
     ) -> Result<Self, FaultError> {
-        let (fault, deadline, mut delays) = (fault.to_string(), Instant::now() + timeout, POLL.build());
+        let fault = fault.to_string();
+        let deadline = Instant::now() + timeout;
+        let mut delays = POLL.build();
         loop {
             let state = match observe() {
                 Ok(Observation::Effect(observed)) => return Ok(Self { fault, observed }),

@@ -77,7 +77,8 @@ mod tests {
     }
 
     fn takeover(kept_below: u64, at_most: Option<[Option<u64>; 3]>) -> UncleanRow {
-        let (node, says) = ("b".to_owned(), String::new());
+        let node = "b".to_owned();
+        let says = String::new();
         UncleanRow { node, former: None, epoch: 3, time: 0, kept_below, next_from: 1 << 32, at_most, says }
     }
 

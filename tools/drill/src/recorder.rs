@@ -26,9 +26,12 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn begin(shared: &Arc<Shared>, journal: Option<Arc<Journal>>) -> Self {
-        let (samples, stopped) = (Arc::<RwLock<Watch>>::default(), Arc::<AtomicBool>::default());
+        let samples = Arc::<RwLock<Watch>>::default();
+        let stopped = Arc::<AtomicBool>::default();
         let thread = std::thread::spawn({
-            let (shared, samples, stopped) = (Arc::clone(shared), Arc::clone(&samples), Arc::clone(&stopped));
+            let shared = Arc::clone(shared);
+            let samples = Arc::clone(&samples);
+            let stopped = Arc::clone(&stopped);
             move || {
                 while !stopped.load(Ordering::Relaxed) {
                     let counts = shared.counts();

@@ -210,10 +210,12 @@ pub(super) fn uneven(nodes: &[NodeLoadRow], percent: u32) -> Vec<String> {
     let mut failures = Vec::new();
     for (noun, of) in [("replica", (|node| node.replicas) as fn(&NodeLoadRow) -> u64), ("leader", |node| node.leaders)]
     {
-        let (total, count) = (nodes.iter().map(of).sum::<u64>(), nodes.len() as u64);
+        let total = nodes.iter().map(of).sum::<u64>();
+        let count = nodes.len() as u64;
         let is_off = |node: &&NodeLoadRow| (of(node) * count).abs_diff(total) * 100 > total * u64::from(percent);
         failures.extend(nodes.iter().filter(is_off).map(|node| {
-            let (held, mean) = (plural(of(node), noun), total as f64 / count as f64);
+            let held = plural(of(node), noun);
+            let mean = total as f64 / count as f64;
             format!("{} has {held}, more than {percent}% from the mean of {mean:.1}", node.name)
         }));
     }
@@ -327,7 +329,8 @@ mod tests {
     fn only_a_switch_of_sites_may_reject_messages() {
         let rejected = || {
             let mut all = published();
-            (all[STEADY as usize].attempted, all[STEADY as usize].refused) = (4, 1);
+            all[STEADY as usize].attempted = 4;
+            all[STEADY as usize].refused = 1;
             all
         };
         assert_eq!(evaluated(rejected(), &ALL, |_| {}).failures, ["1 message rejected"]);

@@ -219,7 +219,8 @@ impl Drill {
         execution.poll_queue();
         report.evidence = std::mem::take(&mut execution.evidence);
         let Execution { cluster, load, recorder, in_sync, rates, takeovers, queue, loads, failures, .. } = execution;
-        (report.nodes, report.failures) = (loads, failures);
+        report.nodes = loads;
+        report.failures = failures;
         report.confirmed_per_second = rates;
         let gaps = load.gaps.clone();
         let now = load.shared.now();
@@ -392,7 +393,9 @@ impl<C: Cluster> Execution<'_, C> {
         if self.cluster.isolates() && to == Who::All && !one_way {
             return self.each(from, Fault::Isolate);
         }
-        let (from, to, mut cuts) = (self.roles.of(from), self.roles.of(to), Vec::new());
+        let from = self.roles.of(from);
+        let to = self.roles.of(to);
+        let mut cuts = Vec::new();
         for (one, other) in from.iter().flat_map(|one| to.iter().map(move |other| (one, other))) {
             if one != other {
                 cuts.push(Fault::Cut(one.clone(), other.clone()));
@@ -459,7 +462,8 @@ impl<C: Cluster> Execution<'_, C> {
     /// Waits until all replicas are in sync. If that takes too long, the report says so.
     fn in_sync(&mut self) -> Result<(), DrillError> {
         self.in_sync = None;
-        let (begun, mut probe_timeout) = (Instant::now(), PROBE_TIMEOUT);
+        let begun = Instant::now();
+        let mut probe_timeout = PROBE_TIMEOUT;
         let mut others = self.idle.samples();
         others.extend(queue_names(self.topology).skip(1));
         while begun.elapsed() < self.drill.timeout {
@@ -469,7 +473,8 @@ impl<C: Cluster> Execution<'_, C> {
             }
             let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
             let (last_change, counts) = &self.last_change;
-            let (since_change, rate) = (last_change.elapsed(), self.load.shared.counts().confirmed_per_second(counts));
+            let since_change = last_change.elapsed();
+            let rate = self.load.shared.counts().confirmed_per_second(counts);
             if self.has_majority(probe_timeout) && self.is_queue_in_sync() {
                 self.in_sync = Some((since_change, since_fault));
                 self.rates.catching_up = Some(rate);

@@ -46,7 +46,8 @@ impl BitSet {
     #[must_use]
     pub fn missing_from(&self, other: &BitSet) -> Missing {
         let theirs = other.words.iter().copied().chain(std::iter::repeat(0));
-        let (mut missing, mut before) = (Missing::default(), 0);
+        let mut missing = Missing::default();
+        let mut before = 0;
         for (nth, (ours, theirs)) in self.words.iter().zip(theirs).enumerate() {
             let word = ours & !theirs;
             if word != 0 {

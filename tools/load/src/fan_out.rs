@@ -114,7 +114,8 @@ impl FanOut {
     async fn drive(&self, run: u32) -> Result<FanOutReport, LoadError> {
         let subscribers = (0..self.subscribers).map(|_| Progress::default()).collect();
         let tracker = Arc::new(Tracker { shared: Shared::new(run), subscribers, latencies: Mutex::default() });
-        let (publisher, mut subscribers) = (connect(self.uris.first().ok_or(LoadError::NoUri)?).await?, JoinSet::new());
+        let publisher = connect(self.uris.first().ok_or(LoadError::NoUri)?).await?;
+        let mut subscribers = JoinSet::new();
         for (number, uri) in (0..self.subscribers).zip(self.uris.iter().cycle()) {
             let mut client = connect(uri).await?;
             client.subscribe(&self.topic, QoS::AtMostOnce).await?;
@@ -143,7 +144,8 @@ impl Run<'_> {
         while tracker.slowest() < self.published && end.0.elapsed() < self.plan.timeout {
             self.wait().await?;
         }
-        let (seconds, delivered) = ((end.0 - begin.0).as_secs_f64(), tracker.sum(|it| &it.delivered));
+        let seconds = (end.0 - begin.0).as_secs_f64();
+        let delivered = tracker.sum(|it| &it.delivered);
         Ok(FanOutReport {
             published: self.published,
             delivered,
@@ -156,11 +158,12 @@ impl Run<'_> {
     }
 
     async fn publish_for(&mut self, time: Duration) -> Result<(), LoadError> {
-        let (begin, mut last_sent) = (Instant::now(), Instant::now());
+        let begin = Instant::now();
+        let mut last_sent = Instant::now();
         while begin.elapsed() < time {
             let probe = self.published + u64::from(last_sent.elapsed() > PROBE_INTERVAL);
-            let (end, shared) =
-                (self.tracker.slowest().saturating_add(self.plan.window).max(probe), &self.tracker.shared);
+            let end = self.tracker.slowest().saturating_add(self.plan.window).max(probe);
+            let shared = &self.tracker.shared;
             for sequence in self.published..end {
                 let stamp = Stamp { run: shared.run, publisher: 0, sequence, intended: shared.now() };
                 self.publisher.publish(self.plan.topic.as_bytes(), 0, &self.bodies.stamped(&stamp));
@@ -187,8 +190,10 @@ async fn receive(
     tracker: Arc<Tracker>,
     number: usize,
 ) -> Result<(), LoadError> {
-    let (progress, shared) = (&tracker.subscribers[number], &tracker.shared);
-    let (mut next, mut delivered) = (0, 0);
+    let progress = &tracker.subscribers[number];
+    let shared = &tracker.shared;
+    let mut next = 0;
+    let mut delivered = 0;
     loop {
         let mut turn = Turn::new(false);
         poll_fn(|cx| socket.poll_turn(&mut turn, cx, &mut &[][..], (&mut input, with_space))).await?;
@@ -208,7 +213,8 @@ async fn receive(
                 progress.out_of_order.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
-            (next, delivered) = (stamp.sequence + 1, delivered + 1);
+            next = stamp.sequence + 1;
+            delivered = delivered + 1;
             if let Some((latencies, now)) = &mut sample {
                 latencies.record(now.saturating_sub(stamp.intended));
             }

@@ -75,7 +75,9 @@ impl Fleet {
         Box::pin(async move {
             plan.uris.first().ok_or(LoadError::NoUri)?;
             let (sender, events) = mpsc::channel(plan.clients.max(1));
-            let (begin, permits, plan) = (Instant::now(), Arc::new(Semaphore::new(plan.concurrency)), Arc::new(plan));
+            let begin = Instant::now();
+            let permits = Arc::new(Semaphore::new(plan.concurrency));
+            let plan = Arc::new(plan);
             let client = |number| stay_connected(Arc::clone(&plan), number, Arc::clone(&permits), sender.clone());
             let mut fleet = Self { _clients: (0..plan.clients).map(client).collect(), plan, events, connected: 0 };
             let report = fleet.until_connected(begin, FleetReport::default()).await;
@@ -93,7 +95,8 @@ impl Fleet {
     }
 
     async fn until_connected(&mut self, begin: Instant, mut report: FleetReport) -> FleetReport {
-        let (deadline, mut latencies) = ((begin + self.plan.timeout).into(), Latencies::default());
+        let deadline = (begin + self.plan.timeout).into();
+        let mut latencies = Latencies::default();
         while self.connected < self.plan.clients
             && let Ok(Some((at, event))) = tokio::time::timeout_at(deadline, self.events.recv()).await
         {

@@ -77,7 +77,8 @@ impl Mover {
         source.out.arguments(CHANNEL, &basic::Consume { queue: plan.from.clone(), nowait: true, ..Default::default() });
         let publish = basic::Publish { routing_key: plan.to.clone(), ..Default::default() };
         let mut mover = Self { source, target, publish, published: 0, confirmed: VecDeque::new() };
-        let (mut began, mut moved) = (Instant::now(), 0);
+        let mut began = Instant::now();
+        let mut moved = 0;
         while moved < plan.messages {
             if moved == 0 && mover.published == 0 {
                 began = Instant::now();
@@ -98,7 +99,8 @@ impl Mover {
 
     /// Waits until either connection has something new.
     async fn turn(&mut self) -> Result<(), ClientError> {
-        let (mut source, mut target) = (Turn::new(false), Turn::new(false));
+        let mut source = Turn::new(false);
+        let mut target = Turn::new(false);
         poll_fn(|cx| {
             let polled = (self.source.poll_turn(&mut source, cx), self.target.poll_turn(&mut target, cx));
             match polled {

@@ -36,7 +36,8 @@ impl Pace {
         };
         let tick = interval.max(TICK.as_nanos() as f64);
         let first = interval * phase;
-        let (due, over) = (Arc::clone(&pace.due), Arc::clone(&pace.over));
+        let due = Arc::clone(&pace.due);
+        let over = Arc::clone(&pace.over);
         std::thread::spawn(move || {
             let begin = std::time::Instant::now();
             for count in 0_u32.. {

@@ -302,7 +302,8 @@ impl Run<'_> {
 
     fn report(self, publish: Counts, confirmed: Counts, consume: Counts, delivered: Counts) -> Report {
         let mut deliveries = Deliveries::default();
-        let (mut confirm_latency, mut end_to_end_latency) = (Latencies::default(), Latencies::default());
+        let mut confirm_latency = Latencies::default();
+        let mut end_to_end_latency = Latencies::default();
         for consumer in &self.consumed {
             deliveries.merge(&consumer.deliveries);
             end_to_end_latency.merge(&consumer.latencies);

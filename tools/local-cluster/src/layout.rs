@@ -246,7 +246,8 @@ impl Layout {
         }
         let mut ports = Ports::new(self.nodes.iter().chain(&self.removed))?;
         let mut template = Template::of(&self.nodes)?;
-        let (shared, inherited) = (template.shared(), template.listeners());
+        let shared = template.shared();
+        let inherited = template.listeners();
         let memberships = numbers.clone().map(|_| ports.free()).collect::<Result<Vec<_>, _>>()?;
         let seeds = self.nodes.iter().map(|node| node.config.membership.listen).chain(memberships.iter().copied());
         let seeds: toml_edit::Array = seeds.map(|seed| seed.to_string()).collect();

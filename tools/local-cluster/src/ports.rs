@@ -27,7 +27,8 @@ pub(super) struct Ports {
 /// The whole blocks within `FIRST-LAST`; `None` if there are none, or the text is not a range.
 fn parse_range(text: &str) -> Option<Range<u16>> {
     let (first, last) = text.split_once('-')?;
-    let (first, last): (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+    let first: u16 = first.parse().ok()?;
+    let last: u16 = last.parse().ok()?;
     let range = first.max(1).checked_next_multiple_of(BLOCK)?..last.saturating_add(1) / BLOCK * BLOCK;
     (!range.is_empty()).then_some(range)
 }

@@ -62,7 +62,8 @@ impl Node {
         let password = if is_default { format!(":{}", users.default_password.expose()) } else { String::new() };
         let login = format!("{}{password}@", users.default_user);
         let optional = PROTOCOLS.iter().filter_map(|protocol| {
-            let (listen, login) = ((protocol.listen)(&self.config)?, if protocol.has_login { &login } else { "" });
+            let listen = (protocol.listen)(&self.config)?;
+            let login = if protocol.has_login { &login } else { "" };
             Some((protocol.section, format!("{}://{login}{listen}{}", protocol.scheme, (protocol.path)(&self.config))))
         });
         let amqp = format!("amqp://{login}{}", self.config.amqp.listen);
@@ -85,7 +86,8 @@ impl Layout {
         }
         let mut ports = Ports::new(self.nodes.iter().chain(&self.removed))?;
         for node in self.nodes.iter_mut().filter(|node| !missing(node).is_empty()) {
-            let (path, mut file) = (node.config_file(), node.document()?);
+            let path = node.config_file();
+            let mut file = node.document()?;
             let offset = u16::try_from(node.number - 1).ok().filter(|_| default_ports);
             for Protocol { section, default_port, options, .. } in missing(node) {
                 let usual = offset.and_then(|offset| ports.take(default_port.checked_add(offset)?));

@@ -87,7 +87,8 @@ fn await_ready(
             if retired.iter().any(|(known, _): &(&Node, _)| known.name == *name) {
                 continue;
             }
-            let (log, tail) = (node.log_file(), process::log_tail(node, 10));
+            let log = node.log_file();
+            let tail = process::log_tail(node, 10);
             let is_retired = tail.lines().next_back().is_some_and(|line| line.contains(RETIRED));
             let error = ClusterError::Exited { node: name.clone(), how: status.to_string(), log, tail };
             if !is_retired {

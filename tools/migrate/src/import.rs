@@ -39,7 +39,8 @@ impl Import<'_> {
     /// # Errors
     /// The cluster does not answer.
     pub fn would_overwrite(&self) -> Result<Vec<String>, MigrateError> {
-        let (mut all, mut parameters) = (self.objects()?, self.parameters());
+        let mut all = self.objects()?;
+        let mut parameters = self.parameters();
         parameters["parameters"] = self.rows("parameters").into();
         for (kind, rows) in parameters.as_object().into_iter().flatten() {
             all[kind] = rows.clone();
@@ -126,7 +127,8 @@ impl Import<'_> {
     fn user_limits(&self) -> Result<Vec<UserLimits>, MigrateError> {
         let existing: Vec<Value> = self.client.get("/api/user-limits", &[])?;
         let of_user = |row: &Value| {
-            let (user, limits) = (row["name"].as_str()?, &row["limits"]);
+            let user = row["name"].as_str()?;
+            let limits = &row["limits"];
             let wanted = limits.as_object().filter(|limits| !limits.is_empty())?;
             let current = existing.iter().find(|it| it["user"] == user).map_or(&Value::Null, |it| &it["value"]);
             let is_replaced = wanted.iter().any(|(name, new)| current.get(name).is_some_and(|old| old != new));

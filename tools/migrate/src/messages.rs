@@ -93,7 +93,8 @@ impl Progress {
 
     /// Records in the journal how far streams have been copied.
     pub fn record(&self, journal: &mut Journal) {
-        let (running, streams) = (self.running.lock(), self.streams.lock());
+        let running = self.running.lock();
+        let streams = self.streams.lock();
         for (name, before) in &*streams {
             let copied = running.get(name).map_or(*before, |state| before.and(state));
             journal.reached(&name.0, &name.1, copied);
@@ -137,7 +138,10 @@ impl Move {
         let tasks = Arc::new(Mutex::new(tasks.into_iter()));
         let mut jobs = JoinSet::new();
         for _ in 0..self.jobs.max(1) {
-            let (this, tasks, progress, stop) = (self.clone(), Arc::clone(&tasks), Arc::clone(progress), stop.clone());
+            let this = self.clone();
+            let tasks = Arc::clone(&tasks);
+            let progress = Arc::clone(progress);
+            let stop = stop.clone();
             jobs.spawn(async move {
                 loop {
                     let Some(task) = tasks.lock().next() else { return true };

@@ -136,7 +136,8 @@ impl Condition {
 
 fn comparison(kind: &str, operands: Value) -> Result<Condition, String> {
     let [left, right] = <[Value; 2]>::try_from(list(operands)?).map_err(|_| format!("{kind} needs two operands"))?;
-    let (left, right) = (operand(left)?, operand(right)?);
+    let left = operand(left)?;
+    let right = operand(right)?;
     if kind == "equals" {
         return Ok(Condition::Equals(left, right));
     }
@@ -153,7 +154,8 @@ fn case(value: Value) -> Result<(Variable, String, Condition), String> {
     let Value::Table(mut table) = value else { return Err(EXPECTED.to_owned()) };
     let then = Condition::parse(table.remove("then").ok_or(EXPECTED)?)?;
     let [(name, value)] = <[_; 1]>::try_from(Vec::from_iter(table)).map_err(|_| EXPECTED)?;
-    let (variable, value) = (Variable::parse(&name)?, text(value)?);
+    let variable = Variable::parse(&name)?;
+    let value = text(value)?;
     let known: &[&str] = match variable {
         Variable::Resource => &["queue", "exchange", "topic"],
         Variable::Permission => &["configure", "write", "read"],

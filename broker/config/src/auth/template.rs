@@ -89,7 +89,8 @@ impl TryFrom<String> for Template {
     type Error = String;
 
     fn try_from(source: String) -> Result<Self, String> {
-        let (mut parts, mut rest) = (Vec::new(), source.as_str());
+        let mut parts = Vec::new();
+        let mut rest = source.as_str();
         while let Some((text, variable)) = rest.split_once("${") {
             let (name, after) = variable.split_once('}').ok_or("expected } after ${")?;
             parts.push((text.to_owned(), Variable::parse(name)?));

@@ -60,7 +60,8 @@ fn ldap(config: &LdapConfig, expect: Expect<'_>) {
         ("dn-lookup", &config.dn_lookup_bind, &config.dn_lookup_password, &config.dn_lookup_password_file),
         ("other", &config.other_bind, &config.other_password, &config.other_password_file),
     ] {
-        let (key, has_password) = (format!("auth-ldap.{name}-bind"), !password.expose().is_empty() || file.is_some());
+        let key = format!("auth-ldap.{name}-bind");
+        let has_password = !password.expose().is_empty() || file.is_some();
         // A server treats a bind with an empty name or password as anonymous.
         match bind {
             LdapBind::Account(dn) => expect(

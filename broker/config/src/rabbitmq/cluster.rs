@@ -44,7 +44,8 @@ pub(super) fn translate(t: &mut Translation<'_>) {
         t.set("cluster.display-name", &name.value, name);
     }
     let interface = t.take("distribution.listener.interface").and_then(|entry| listeners::ip_address(t, &entry));
-    let (backend, cookie) = (t.take(BACKEND), t.take("-setcookie"));
+    let backend = t.take(BACKEND);
+    let cookie = t.take("-setcookie");
     let hint = t.take(SIZE_HINT).and_then(|entry| t.number::<u8>(&entry));
     let secret = secret(t, cookie);
     if listed == Listing::NoPeers {

@@ -68,7 +68,8 @@ impl Environment {
     ) -> Result<Self, ConfigError> {
         let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let hostname = hostname.as_ref().or(process.get("HOSTNAME")).map_or("localhost", |name| name.trim()).to_owned();
-        let (assigned, fallbacks) = (BTreeMap::new(), BTreeMap::new());
+        let assigned = BTreeMap::new();
+        let fallbacks = BTreeMap::new();
         let mut this = Self {
             process,
             assigned,
@@ -232,7 +233,9 @@ impl Environment {
 
     /// Evaluates one shell word with quotes, variables and `hostname`. `None` if it needs more of a shell.
     fn expand(&self, word: &str) -> Option<String> {
-        let (mut value, mut rest, mut is_quoted) = (String::new(), word, false);
+        let mut value = String::new();
+        let mut rest = word;
+        let mut is_quoted = false;
         while let Some(c) = rest.chars().next() {
             rest = &rest[c.len_utf8()..];
             match c {

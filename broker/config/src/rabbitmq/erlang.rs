@@ -185,7 +185,8 @@ impl<'a> Parser<'a> {
     }
 
     fn tuple(&mut self, depth: usize) -> Result<Term, SyntaxError> {
-        let (offset, outer) = (self.length - self.rest.len(), self.keys.len());
+        let offset = self.length - self.rest.len();
+        let outer = self.keys.len();
         self.next();
         let mut is_first = true;
         let items = self.items("}", "`,` or `}`", |parser| {
@@ -300,7 +301,8 @@ impl<'a> Parser<'a> {
         let number = match self.rest.as_bytes() {
             [b'#', ..] => {
                 self.next();
-                let (radix, digits) = (whole.parse().ok().filter(|radix| (2..=36).contains(radix)), digits(self));
+                let radix = whole.parse().ok().filter(|radix| (2..=36).contains(radix));
+                let digits = digits(self);
                 radix.and_then(|radix| i64::from_str_radix(&format!("{sign}{digits}"), radix).ok()).map(Term::Integer)
             }
             [b'.', b'0'..=b'9', ..] => {

@@ -9,7 +9,8 @@ const ANY_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     let any = all_interfaces();
-    let (ip, port) = (t.environment.entry("NODE_IP_ADDRESS"), t.environment.entry("NODE_PORT"));
+    let ip = t.environment.entry("NODE_IP_ADDRESS");
+    let port = t.environment.entry("NODE_PORT");
     let variable = port.clone().or_else(|| ip.clone());
     let ip = ip.filter(|ip| ip.value != "auto").and_then(|ip| ip_address(t, &ip)).unwrap_or(any);
     let port = port.and_then(|port| t.number(&port)).unwrap_or(5672);
@@ -62,7 +63,8 @@ fn amqp(t: &mut Translation<'_>, key: &str, section: &str, any: IpAddr) -> Optio
 
 /// Maps the TCP and TLS listeners of a protocol's plugin, whose keys and options share the prefix `protocol`.
 pub(super) fn protocol_listeners(t: &mut Translation<'_>, protocol: &str, default_port: u16, is_enabled: bool) {
-    let (plugin, tcp) = (format!("rabbitmq_{protocol}"), format!("{protocol}.listeners.tcp"));
+    let plugin = format!("rabbitmq_{protocol}");
+    let tcp = format!("{protocol}.listeners.tcp");
     let listen = format!("{protocol}.listen");
     if is_enabled && !t.has(&tcp) {
         t.set_default(&listen, SocketAddr::new(all_interfaces(), default_port));
@@ -135,7 +137,8 @@ fn http(t: &mut Translation<'_>) {
 
 /// Applies `PREFIX.ip` and `PREFIX.port`. Returns the setting that errors in the address point at, if either is set.
 pub(super) fn take_address(t: &mut Translation<'_>, prefix: &str, address: &mut SocketAddr) -> Option<Entry> {
-    let (ip, port) = (t.take(&format!("{prefix}.ip")), t.take(&format!("{prefix}.port")));
+    let ip = t.take(&format!("{prefix}.ip"));
+    let port = t.take(&format!("{prefix}.port"));
     address.set_ip(ip.as_ref().and_then(|ip| ip_address(t, ip)).unwrap_or(address.ip()));
     address.set_port(port.as_ref().and_then(|port| t.number(port)).unwrap_or(address.port()));
     port.or(ip)

@@ -68,7 +68,8 @@ mod tests {
                     mqtt.max_packet_size_unauthenticated = 5000\nweb_mqtt.ws_path = /mqtt";
         let config = load(&[("rabbitmq.conf", conf)], &[]).config;
         assert_eq!((&*config.users.anonymous_user, config.users.anonymous_password.expose()), ("u", "p"));
-        let (mqtt, web) = (config.mqtt, config.web_mqtt);
+        let mqtt = config.mqtt;
+        let web = config.web_mqtt;
         assert_eq!((&*mqtt.default_vhost, mqtt.prefetch, mqtt.max_connect_size.get()), ("v", 7, 5000));
         assert_eq!(web.path, "/mqtt");
         for (conf, seconds) in [

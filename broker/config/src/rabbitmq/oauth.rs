@@ -147,7 +147,8 @@ fn only_section(t: &mut Translation<'_>, kind: &str) -> Option<(String, Vec<(Str
 }
 
 fn issuer(t: &mut Translation<'_>, settings: &mut Settings) {
-    let (path, parameters) = (settings.take("discovery_endpoint_path"), settings.take_all("discovery_endpoint_params"));
+    let path = settings.take("discovery_endpoint_path");
+    let parameters = settings.take_all("discovery_endpoint_params");
     let Some(issuer) = settings.take("issuer") else { return };
     t.set("oauth.issuer", &issuer.value, &issuer);
     // RabbitMQ only finds the keys there. Tokens often name another issuer, such as Keycloak's public address.
@@ -298,7 +299,8 @@ mod tests {
     fn named_sections_and_erlang_terms_mean_the_same() {
         let general = ["resource_server_id = shop", "jwks_url = https://a/keys", "scope_aliases.admin = a b"];
         let expected = oauth(&general);
-        let (server, provider) = ("resource_servers.1.id = shop", "oauth_providers.p.jwks_uri = https://a/keys");
+        let server = "resource_servers.1.id = shop";
+        let provider = "oauth_providers.p.jwks_uri = https://a/keys";
         assert_eq!(oauth(&[server, provider, "resource_servers.1.oauth_provider_id = p", general[2]]), expected);
         assert_eq!(oauth(&[server, provider]).jwks_url, None);
         let terms = r#"[{rabbitmq_auth_backend_oauth2, [{resource_server_id, <<"shop">>},

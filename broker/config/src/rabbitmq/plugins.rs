@@ -163,7 +163,8 @@ impl Plugins {
 
 /// The built-in plugins among `names` and their dependencies.
 pub fn with_dependencies<'a>(names: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
-    let (mut all, mut pending) = (BTreeSet::new(), Vec::from_iter(names.into_iter().cloned()));
+    let mut all = BTreeSet::new();
+    let mut pending = Vec::from_iter(names.into_iter().cloned());
     while let Some(name) = pending.pop() {
         let direct = DEPENDENCIES.iter().filter(|(plugin, _)| name.strip_prefix("rabbitmq_") == Some(plugin));
         pending.extend(direct.flat_map(|(_, needs)| needs.split(' ')).map(|need| format!("rabbitmq_{need}")));

@@ -132,7 +132,8 @@ pub(super) fn matching(pattern: &Path) -> Result<Vec<PathBuf>, SourceError> {
 
 fn is_match(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
-    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back().unwrap_or_default());
+    let first = parts.next().unwrap_or_default();
+    let last = parts.next_back().unwrap_or_default();
     let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
     middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }
@@ -197,7 +198,8 @@ fn substitute(
         let text = read_text(&place.file.with_file_name("").join(name.trim())).map_err(|error| error.to_string())?;
         return Ok(text.trim_end_matches(['\r', '\n']).to_owned());
     }
-    let (mut value, mut rest) = (String::new(), entry.value.as_str());
+    let mut value = String::new();
+    let mut rest = entry.value.as_str();
     while let Some((before, (name, after))) = rest.split_once("$(").and_then(|(a, b)| Some((a, b.split_once(')')?))) {
         *budget = budget.checked_sub(1).ok_or("the value refers to itself, or has too many $(…) references")?;
         value += before;

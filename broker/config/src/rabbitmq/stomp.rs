@@ -48,7 +48,8 @@ mod tests {
         let conf = "stomp.default_user = u\nstomp.default_pass = p\nstomp.default_nack_requeue = false\n\
                     stomp.max_frame_size = 5000\nweb_stomp.ws_frame = binary\nweb_stomp.ws_path = /stomp";
         let config = load(&[("rabbitmq.conf", conf)], &[]).config;
-        let (stomp, web) = (config.stomp, config.web_stomp);
+        let stomp = config.stomp;
+        let web = config.web_stomp;
         assert_eq!((&*stomp.default_user, stomp.default_password.expose(), stomp.nack_requeue), ("u", "p", false));
         assert_eq!((stomp.max_frame_size.get(), web.binary, &*web.path), (5000, true, "/stomp"));
     }

@@ -102,7 +102,8 @@ pub(super) fn recorded_name(directory: &Path) -> Option<String> {
 
 pub(super) fn translate(t: &mut Translation<'_>) {
     let environment = t.environment;
-    let (name, base) = (environment.node_name(), environment.mnesia_base());
+    let name = environment.node_name();
+    let base = environment.mnesia_base();
     let own = environment.path("MNESIA_DIR").unwrap_or_else(|| base.join(&name));
     let mut pid_file = own.clone().into_os_string();
     pid_file.push(".pid");

@@ -141,7 +141,8 @@ fn listener(t: &mut Translation<'_>, prefix: &str, section: &str) {
     {
         t.set(&option("honor-cipher-order"), is_on, &entry);
     }
-    let (verify, requirement) = (take(t, "verify"), take(t, "fail_if_no_peer_cert"));
+    let verify = take(t, "verify");
+    let requirement = take(t, "fail_if_no_peer_cert");
     if let Some((mode, entry)) = client_certificates(t, verify, requirement) {
         t.set(&option("client-certificates"), mode, &entry);
     }
@@ -208,7 +209,8 @@ fn supported<T: serde::Serialize>(
 
 /// Maps the source of the user name for `EXTERNAL` logins.
 fn login(t: &mut Translation<'_>) {
-    let (kind, index) = (t.take("ssl_cert_login_san_type"), t.take("ssl_cert_login_san_index"));
+    let kind = t.take("ssl_cert_login_san_type");
+    let index = t.take("ssl_cert_login_san_index");
     let Some(entry) = t.take("ssl_cert_login_from") else { return };
     let choices = [
         ("distinguished_name", LoginFrom::DistinguishedName),

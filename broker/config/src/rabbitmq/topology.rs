@@ -67,7 +67,8 @@ fn replicas(t: &mut Translation<'_>) {
         let written = t.take(&format!("quorum_queue.continuous_membership_reconciliation.{name}"));
         t.take(&format!("quorum_membership_reconciliation_{name}")).or(written)
     };
-    let (switch, target) = (take("enabled"), take("target_group_size"));
+    let switch = take("enabled");
+    let target = take("target_group_size");
     let is_enabled = switch.and_then(|entry| t.boolean(&entry)) == Some(true);
     if let Some(entry) = target.as_ref().filter(|_| !is_enabled) {
         t.warn(entry, "no effect, as in RabbitMQ, unless continuous_membership_reconciliation.enabled is true");
@@ -96,7 +97,8 @@ fn vhost_limits(t: &mut Translation<'_>) {
     let listed = t.take_all("default_limits.vhosts");
     let mut rules = Vec::new();
     for group in listed.chunk_by(|(a, _), (b, _)| a.split('.').next() == b.split('.').next()) {
-        let (mut limits, mut is_valid) = (NewVhostLimits::default(), true);
+        let mut limits = NewVhostLimits::default();
+        let mut is_valid = true;
         for (name, entry) in group {
             let mut limit = || if entry.value == "-1" { None } else { t.limit(entry) };
             match name.split_once('.').map(|(_, field)| field) {

@@ -83,7 +83,8 @@ fn mechanisms(t: &mut Translation<'_>) {
             None => t.warn(entry, format!("the mechanism {} is not supported and is not offered", entry.value)),
         }
     }
-    let (user, password) = (t.take("anonymous_login_user"), t.take("anonymous_login_pass"));
+    let user = t.take("anonymous_login_user");
+    let password = t.take("anonymous_login_pass");
     let is_off = user.as_ref().is_some_and(|user| user.value == "none");
     match (listed.first(), &user) {
         (Some((_, entry)), _) => {

@@ -61,7 +61,8 @@ impl Cache {
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Reply> {
-        let (mut entries, now) = (self.entries.lock(), Instant::now());
+        let mut entries = self.entries.lock();
+        let now = Instant::now();
         while entries.order.front().is_some_and(|(expiry, _)| *expiry <= now) {
             entries.evict();
         }

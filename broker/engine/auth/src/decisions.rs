@@ -150,7 +150,8 @@ impl Decisions {
         let mut state = self.state.lock();
         let is_due = state.expiry.is_some_and(|expiry| Instant::now() >= expiry) || state.answers.len() > MAX_ANSWERS;
         if is_due {
-            (state.answers, state.expiry) = (HashMap::new(), None);
+            state.answers = HashMap::new();
+            state.expiry = None;
         }
         is_due
     }
@@ -158,7 +159,8 @@ impl Decisions {
     /// Forgets all answers, whatever their age.
     pub fn forget(&self) {
         let mut state = self.state.lock();
-        (state.answers, state.expiry) = (HashMap::new(), None);
+        state.answers = HashMap::new();
+        state.expiry = None;
     }
 
     /// Forgets denials and failures, so that the next attempt asks again.

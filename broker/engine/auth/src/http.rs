@@ -94,7 +94,9 @@ impl Service {
             },
         };
         let url = url.clone().ok_or(Error { endpoint, cause: Cause::NoUrl })?;
-        let (agent, method, form) = (self.agent.clone(), self.config.method, form(request));
+        let agent = self.agent.clone();
+        let method = self.config.method;
+        let form = form(request);
         let body = warren_tasks::spawn_blocking(move || match send(&agent, method, &url, &form) {
             // The service may have closed an idle connection.
             Err(Cause::Transport(ureq::Error::Io(_))) => send(&agent, method, &url, &form),

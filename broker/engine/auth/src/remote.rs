@@ -114,7 +114,8 @@ impl Remote {
         }
         shared.requests.fetch_add(1, Relaxed);
         let permit = permit.map_err(|_| shared.fail("too many requests are waiting for a reply"))?;
-        let (is_stalled, owned) = (shared.is_stalled(), Arc::clone(shared));
+        let is_stalled = shared.is_stalled();
+        let owned = Arc::clone(shared);
         let task = tokio::spawn(warren_tasks::inherited(async move {
             let _permit = permit;
             owned.send(key, request).await
@@ -167,7 +168,8 @@ impl Shared {
     /// Counts and logs a failure.
     fn fail(&self, cause: impl std::fmt::Display) -> BackendError {
         self.failures.fetch_add(1, Relaxed);
-        let (backend, mut last_log) = (self.client.backend(), self.last_log.lock());
+        let backend = self.client.backend();
+        let mut last_log = self.last_log.lock();
         if last_log.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *last_log = Some(Instant::now());
             drop(last_log);

@@ -108,7 +108,8 @@ impl Awaited {
             }
             Self::Many(fanout) => {
                 let Ok(index) = fanout.targets.binary_search(&queue) else { return false };
-                let (word, bit) = (index / 64, 1u64 << (index % 64));
+                let word = index / 64;
+                let bit = 1u64 << (index % 64);
                 if fanout.answered[word] & bit != 0 {
                     return false;
                 }
@@ -496,7 +497,8 @@ mod tests {
 
     #[test]
     fn only_a_queue_that_others_have_overtaken_is_lagging() {
-        let (stalled, healthy) = (QueueId(1), QueueId(2));
+        let stalled = QueueId(1);
+        let healthy = QueueId(2);
         let mut tracker = ConfirmTracker::new(1);
         tracker.publish(&queues(&[1, 2]), 10);
         for _ in 0..200 {

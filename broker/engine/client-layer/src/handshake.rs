@@ -162,7 +162,8 @@ impl Handshake {
                 return Ok(login(owner.for_link(&broker.catalog(), broker.backends())));
             }
         };
-        let (broker, ip) = (self.clients.broker(), peer.address.ip());
+        let broker = self.clients.broker();
+        let ip = peer.address.ip();
         let (user, error) = match credentials {
             Err(error) => (String::new(), AuthenticationError::Sasl(error)),
             Ok(credentials) => {

@@ -131,7 +131,8 @@ impl Listener {
     /// The means to reopen this listener.
     #[must_use]
     pub fn binding(&self) -> Binding {
-        let (tls, websocket) = (self.tls.clone(), self.websocket.clone());
+        let tls = self.tls.clone();
+        let websocket = self.websocket.clone();
         Binding { address: self.address, tls, websocket, proxy_protocol: self.proxy_protocol }
     }
 

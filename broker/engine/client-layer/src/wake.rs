@@ -87,7 +87,8 @@ mod tests {
     #[tokio::test]
     async fn sources_are_polled_only_after_a_wake_up_a_result_or_a_reset() {
         let test = poll_fn(|cx| {
-            let (mut filter, (sender, mut receiver)) = (WakeFilter::default(), mpsc::unbounded_channel());
+            let mut filter = WakeFilter::default();
+            let (sender, mut receiver) = mpsc::unbounded_channel();
             let mut count_polls = |filter: &mut WakeFilter| {
                 let mut polls = 0;
                 for _ in 0..10 {
@@ -110,7 +111,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn no_wake_up_is_lost_in_another_task_or_when_the_task_has_to_yield() {
-        let (mut filter, (sender, mut receiver)) = (WakeFilter::default(), mpsc::unbounded_channel());
+        let mut filter = WakeFilter::default();
+        let (sender, mut receiver) = mpsc::unbounded_channel();
         assert!(filter.poll(&Context::from_waker(Waker::noop()), |cx| receiver.poll_recv(cx)).is_pending());
         let task = tokio::spawn(async move {
             while poll_fn(|cx| filter.poll(cx, |cx| receiver.poll_recv(cx))).await != Some(1_000) {}
@@ -122,7 +124,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_timer_follows_its_deadline() {
-        let (mut timer, start) = (DeadlineTimer::default(), Instant::now());
+        let mut timer = DeadlineTimer::default();
+        let start = Instant::now();
         let steps = [
             (Some(15), false),
             (Some(99), false),

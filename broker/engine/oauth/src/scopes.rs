@@ -51,7 +51,8 @@ impl Scope {
             _ => return None,
         };
         let mut patterns = resource.split('/').map(|pattern| Pattern::read(pattern, claims));
-        let (vhost, name) = (patterns.next()??, patterns.next()??);
+        let vhost = patterns.next()??;
+        let name = patterns.next()??;
         let routing_key = match patterns.next() {
             Some(pattern) => Some(pattern?),
             None => None,

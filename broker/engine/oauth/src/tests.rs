@@ -108,7 +108,8 @@ async fn a_token_carries_its_user_and_permissions() {
 
 #[tokio::test]
 async fn only_valid_tokens_of_known_issuers_are_accepted() {
-    let (issuer, untrusted) = (Issuer::new("one"), Issuer::new("one"));
+    let issuer = Issuer::new("one");
+    let untrusted = Issuer::new("one");
     let tokens = tokens(&[issuer.jwk()], |settings| settings.issuers = vec!["me".to_owned()]);
     let good = |others: Value| {
         issuer.token(&claims(&{
@@ -194,7 +195,8 @@ fn rsa_signatures_are_checked() {
 fn serve(keys: Arc<std::sync::Mutex<Vec<Value>>>) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
-    let (asked, here) = (Arc::<AtomicUsize>::default(), address.clone());
+    let asked = Arc::<AtomicUsize>::default();
+    let here = address.clone();
     let counted = Arc::clone(&asked);
     std::thread::spawn(move || {
         for stream in listener.incoming() {
@@ -218,7 +220,8 @@ fn serve(keys: Arc<std::sync::Mutex<Vec<Value>>>) -> (String, Arc<AtomicUsize>) 
 
 #[tokio::test]
 async fn new_keys_of_the_issuer_are_fetched_when_they_are_used() {
-    let (one, two) = (Issuer::new("one"), Issuer::new("two"));
+    let one = Issuer::new("one");
+    let two = Issuer::new("two");
     let keys = Arc::new(std::sync::Mutex::new(vec![one.jwk()]));
     let (address, asked) = serve(Arc::clone(&keys));
     let tokens = Tokens::new(settings(Source::of_issuer(&address))).unwrap();

@@ -434,7 +434,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let Some(&slot) = self.by_key.get(key) else { return };
         let Some(consumer) = self.get_mut(slot).and_then(|holder| holder.consumer.as_mut()) else { return };
         consumer.activated = consumer.activated.max(activated);
-        let (priority, before) = (Reverse(consumer.options.priority), std::mem::replace(&mut consumer.order, order));
+        let priority = Reverse(consumer.options.priority);
+        let before = std::mem::replace(&mut consumer.order, order);
         if self.successors.remove(&(priority, before, slot)) {
             self.successors.insert((priority, order, slot));
         }

@@ -45,7 +45,8 @@ impl Partition {
 /// are, so it must never change.
 #[must_use]
 pub fn jump_hash(mut key: u64, buckets: u64) -> u64 {
-    let (mut bucket, mut next) = (0, 0);
+    let mut bucket = 0;
+    let mut next = 0;
     while next < buckets {
         bucket = next;
         key = key.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);

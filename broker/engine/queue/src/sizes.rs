@@ -85,7 +85,8 @@ impl Sizes {
             (offset..self.first).for_each(|_| self.window.push_front(0));
             self.first = offset;
         }
-        let (at, size) = ((offset - self.first) as usize, size.min(u32::MAX - 1));
+        let at = (offset - self.first) as usize;
+        let size = size.min(u32::MAX - 1);
         if at < self.window.len() {
             self.window[at] = size + 1;
         } else {

@@ -95,7 +95,8 @@ impl Timetable {
     /// The times and offsets from this time on, ascending. Some of these messages may have left the queue.
     pub(crate) fn iter_from(&self, time: u64) -> impl Iterator<Item = (u64, u64)> {
         let from = Run::new(time, 0..0);
-        let (mut runs, mut last) = (self.runs.iter_from(from).peekable(), self.last.filter(|last| *last >= from));
+        let mut runs = self.runs.iter_from(from).peekable();
+        let mut last = self.last.filter(|last| *last >= from);
         let merged = std::iter::from_fn(move || {
             last.take_if(|last| runs.peek().is_none_or(|run| *last < *run)).or_else(|| runs.next())
         });

@@ -71,7 +71,8 @@ mod tests {
     fn message(exchange: &'static str, headers: &[(&'static str, Value)]) -> Message {
         let headers = headers.iter().map(|(name, value)| (Bytes::from_static(name.as_bytes()), value.clone()));
         let properties = PropertiesBuilder { headers: Some(headers.collect()), ..PropertiesBuilder::default() };
-        let (properties, exchange) = (properties.encode(), exchange.into());
+        let properties = properties.encode();
+        let exchange = exchange.into();
         Message { exchange, envelope: CODEC.bare_envelope(&properties).encode(), properties, ..Message::default() }
     }
 
@@ -89,8 +90,9 @@ mod tests {
             ..Rules::default()
         };
         let of = |message: &Message| keys(&rules, &message.exchange, &CODEC.envelope_of(message).annotations);
-        let (by_a, by_b, direct) =
-            (of(&message("a", &[value()])), of(&message("b", &[value()])), of(&message("", &[value()])));
+        let by_a = of(&message("a", &[value()]));
+        let by_b = of(&message("b", &[value()]));
+        let direct = of(&message("", &[value()]));
         assert_eq!((by_a.len(), by_b.len(), direct.len()), (3, 2, 1));
         assert_eq!((by_a[0], by_a[1].0), (direct[0], by_b[1].0), "by the same exchange, wherever it was published");
         assert!(by_a[1].0 != by_a[2].0 && by_a[0].0 != by_a[1].0);

@@ -43,7 +43,9 @@ impl Page {
 
     fn add(&mut self, entry: &Bytes, commit: Index) -> Option<()> {
         let index = Some(record::position(entry).ok()?.index).filter(|index| *index <= commit)?;
-        let (offsets, time, before) = (record::offsets(entry).ok()?, record::time(entry).ok()?, self.messages.len());
+        let offsets = record::offsets(entry).ok()?;
+        let time = record::time(entry).ok()?;
+        let before = self.messages.len();
         record::rows(entry, |offset, row| self.messages.push(Stored { offset, time, message: row.message(entry) }))
             .ok()?;
         let added = self.messages.len() - before;
@@ -165,11 +167,13 @@ mod tests {
 
     #[test]
     fn large_pages_do_not_evict_each_other_until_the_shards_cache_is_full() {
-        let (mut pages, mut budget) = (Pages::default(), Budget::default());
+        let mut pages = Pages::default();
+        let mut budget = Budget::default();
         let mut settings = Settings::new(warren_convert::CODEC);
         let kept = |pages: &Pages| pages.pages.keys().copied().collect::<Vec<_>>();
         for first in 0..6 {
-            let (offsets, bytes) = (first..first + 1, settings.queue_cache);
+            let offsets = first..first + 1;
+            let bytes = settings.queue_cache;
             let page = Page { messages: Vec::new(), offsets, then: Index(first + 1), bytes, used: 0 };
             pages.insert(page, &mut budget, &settings);
         }

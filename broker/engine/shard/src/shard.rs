@@ -131,7 +131,8 @@ impl Shard {
     #[must_use]
     pub fn scheduled(&self, delay_queue: QueueId, after: (u64, u64), limit: usize) -> Option<Vec<Scheduled>> {
         let local = self.queues.get(&delay_queue)?;
-        let (found, replica) = (local.leader()?.scheduled(after, limit)?, &local.copy()?.replica);
+        let found = local.leader()?.scheduled(after, limit)?;
+        let replica = &local.copy()?.replica;
         let place = |(due, offset)| Scheduled { due, offset, entry: replica.locate(Offset(offset)) };
         Some(found.into_iter().map(place).collect())
     }
@@ -184,7 +185,8 @@ impl Shard {
     /// If the turn leaves a replica with [inconsistent positions](Replica::check_positions).
     pub fn turn(&mut self, clock: Clock, inputs: impl IntoIterator<Item = Input>, effects: &mut Effects) {
         let now = clock.now;
-        (self.cluster.now, self.cluster.wall) = (now, clock.wall);
+        self.cluster.now = now;
+        self.cluster.wall = clock.wall;
         self.send_to_partitions(effects);
         for input in inputs {
             self.input(input, effects);
@@ -201,9 +203,11 @@ impl Shard {
         self.resume_publishes(effects);
         self.suspend_idle_sessions(effects);
         let touched = std::mem::take(&mut self.touched);
-        let (mut to_disk, mut to_store) = (Vec::new(), Vec::new());
+        let mut to_disk = Vec::new();
+        let mut to_store = Vec::new();
         for queue in &touched {
-            let (ticking, replied) = (&mut self.ticking, effects.replies.len());
+            let ticking = &mut self.ticking;
+            let replied = effects.replies.len();
             let Some(local) = self.queues.get_mut(queue) else { continue };
             local.touched = false;
             let mut turn = Turn {

@@ -135,7 +135,8 @@ impl Shares {
             // Only a leader that enforces shares reports a backlog.
             member.is_unmetered &= !has_backlog;
             if limit == member.limit() {
-                (member.granted, member.awaits_report) = (limit, false);
+                member.granted = limit;
+                member.awaits_report = false;
             }
         }
     }
@@ -153,7 +154,8 @@ impl Shares {
 
     /// Moves shares towards their targets. Returns those that have changed; `None` means unlimited.
     pub fn rebalance(&mut self, limit: u32, usage: &Usage<impl Fn(u64) -> u32>) -> Vec<(u64, Option<Share>)> {
-        let (mut orphans, is_contended) = (usage.total, self.members.len() > 1);
+        let mut orphans = usage.total;
+        let is_contended = self.members.len() > 1;
         for (consumer, member) in &mut self.members {
             member.held = (usage.of)(*consumer);
             member.is_unmetered &= is_contended && member.held > 0;
@@ -207,7 +209,8 @@ impl Shares {
             while donor.target > 1
                 && let Some(taker) = takers.next()
             {
-                (donor.target, taker.target) = (donor.target - 1, 1);
+                donor.target = donor.target - 1;
+                taker.target = 1;
             }
         }
         true
@@ -218,7 +221,8 @@ impl Shares {
         if !is_contended {
             // Its queue sends no reports, and no other consumer waits for one.
             for member in self.members.values_mut() {
-                (member.granted, member.has_backlog) = (member.limit(), false);
+                member.granted = member.limit();
+                member.has_backlog = false;
             }
         }
         let metered = self.members.values().filter(|member| !member.is_unmetered);
@@ -227,7 +231,8 @@ impl Shares {
         for (consumer, member) in &mut self.members {
             let mut limit = member.limit().min(member.target);
             if member.is_unmetered {
-                (limit, member.target) = (0, 0);
+                limit = 0;
+                member.target = 0;
             } else if !is_contended {
                 limit = member.target;
             } else if member.awaits_report {
@@ -314,7 +319,8 @@ mod tests {
             }
             let Some(share) = queue.share else { return };
             while queue.ready > 0 && queue.unacked < share.limit {
-                (queue.ready, queue.unacked) = (queue.ready - 1, queue.unacked + 1);
+                queue.ready = queue.ready - 1;
+                queue.unacked = queue.unacked + 1;
                 queue.to_channel.push_back(ToChannel::Delivery);
             }
             if share.is_contended && queue.reported.replace(queue.ready > 0) != Some(queue.ready > 0) {

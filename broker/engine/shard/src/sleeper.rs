@@ -101,7 +101,8 @@ mod tests {
     proptest! {
         #[test]
         fn sleep_loses_no_change(steps in prop::collection::vec((0..4, 0..2 * MAX_PACKED_BYTES, any::<u8>()), 0..30)) {
-            let (mut sleeper, mut plain) = (Sleeper::new(Vec::new()), Vec::new());
+            let mut sleeper = Sleeper::new(Vec::new());
+            let mut plain = Vec::new();
             for (step, length, byte) in steps {
                 match step {
                     0 => {

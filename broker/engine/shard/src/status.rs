@@ -40,7 +40,8 @@ pub(crate) struct Summary {
 
 impl Summary {
     fn of(local: &LocalQueue) -> Self {
-        let (leader, replica) = (local.leader(), local.copy().map(|copy| &*copy.replica));
+        let leader = local.leader();
+        let replica = local.copy().map(|copy| &*copy.replica);
         let (counts, inherited) = match (local.stream(), leader) {
             (Some(stream), _) => (stream_counts(stream, local.copy()), stream.common.inherited_totals),
             (None, Some(leader)) => (leader.counts(), leader.common().inherited_totals),
@@ -105,7 +106,8 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
     let wanting = if local.is_partition() { consumers > 0 && ready == 0 } else { wanting };
     let consumers = if queue.partition() == 0 { consumers } else { 0 };
     let assignment = local.assignment()?;
-    let (leading, is_retained) = (local.is_leading(), local.retained_until().is_some());
+    let leading = local.is_leading();
+    let is_retained = local.retained_until().is_some();
     let in_sync = assignment.isr.len();
     let wanted = assignment.min_in_sync as usize;
     let state = if assignment.leader.is_none() {
@@ -233,7 +235,8 @@ fn log_bytes(replica: &Replica) -> u64 {
 
 /// Estimates the bytes of log that the live messages occupy, assuming that they are as large as the settled ones.
 fn live_log(replica: &Replica) -> u64 {
-    let (live, next) = (replica.queue_state().live(), replica.queue_state().next_offset());
+    let live = replica.queue_state().live();
+    let next = replica.queue_state().next_offset();
     let Some((first, bytes, _)) = live.first().and_then(|first| replica.parts(Offset(first)).next()) else { return 0 };
     bytes / next.0.saturating_sub(first.0).max(1) * live.len()
 }
@@ -242,6 +245,7 @@ fn live_log(replica: &Replica) -> u64 {
 fn stream_counts(stream: &Stream, copy: Option<&LocalReplica>) -> Option<Counts> {
     let (consumers, unacked) = stream.counts()?;
     let replica = &copy?.replica;
-    let (ready, bytes) = (replica.queue_state().live().len(), log_bytes(replica));
+    let ready = replica.queue_state().live().len();
+    let bytes = log_bytes(replica);
     Some(Counts { ready, unacked, consumers, bytes, wanting: false })
 }

@@ -78,7 +78,8 @@ mod tests {
         });
         let rules = Arc::new(Rules { expires: Some(EXPIRES), ..Rules::default() });
         let queue = |number| {
-            let (assignment, rules) = (Arc::clone(&assignment), Arc::clone(&rules));
+            let assignment = Arc::clone(&assignment);
+            let rules = Arc::clone(&rules);
             let queue = QueueId(number);
             Input::Queue(QueueInfo {
                 queue,

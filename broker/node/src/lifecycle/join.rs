@@ -64,7 +64,8 @@ enum Absent {
 pub(super) async fn run(mut config: Config, other: &str, lock: &DirectoryLock) -> Result<Operated, LifecycleError> {
     let data = config.node.data.clone();
     reset::finish_erasing(&data, lock)?;
-    let (before, _ports) = (Record::read(&data)?, configure(&mut config).await?);
+    let before = Record::read(&data)?;
+    let _ports = configure(&mut config).await?;
     refused_join::note(&config, other)?;
     let database = reset::open(&config)?;
     let found = check(&config, other, &database, lock).await;
@@ -92,7 +93,8 @@ async fn check(
     database: &Arc<Database>,
     lock: &DirectoryLock,
 ) -> Result<Option<Found>, LifecycleError> {
-    let (catalog, cluster) = (stored_catalog(database)?, database.cluster()?);
+    let catalog = stored_catalog(database)?;
+    let cluster = database.cluster()?;
     let peers: Vec<&str> = catalog.nodes().map(|node| &*node.name).filter(|name| *name != config.node.name).collect();
     // Scripts repeat the command at every start, when the other member may be down.
     if resolve_node(peers.iter().copied(), other).is_some() {
@@ -157,7 +159,8 @@ fn trust(config: &Config) -> Result<Trust, LifecycleError> {
 
 /// Waits until the node `other` answers. It is a node name, or a membership address.
 pub(super) async fn find(config: &Config, other: &str) -> Result<Found, LifecycleError> {
-    let (trust, deadline) = (trust(config)?, Instant::now() + FIND_TIMEOUT);
+    let trust = trust(config)?;
+    let deadline = Instant::now() + FIND_TIMEOUT;
     loop {
         let verified = async {
             let found = look_for(other, &trust).await.map_err(Absent::Yet)?;
@@ -185,7 +188,8 @@ async fn look_for(other: &str, trust: &Trust) -> Result<Found, String> {
     };
     let addresses = lookup_host(format!("{host}:0")).await.map_err(|error| format!("{host}: {error}"))?;
     let addresses: Vec<SocketAddr> = addresses.collect();
-    let (mut names, mut rejection) = (Vec::new(), None);
+    let mut names = Vec::new();
+    let mut rejection = None;
     while let Some(round) = rounds.pop() {
         let all = round.iter().flat_map(|port| addresses.iter().map(|at| SocketAddr::new(at.ip(), *port)));
         let greetings: JoinSet<_> = all.map(|at| greet(at, trust.clone())).map(warren_tasks::inherited).collect();

@@ -108,9 +108,11 @@ pub(crate) async fn run(
         } => prepared?,
         _ = &mut signal => return Ok(Next::Exit),
     };
-    let (own, stopped) = (config.clone(), Box::pin(stop.clone().cancelled_owned()));
+    let own = config.clone();
+    let stopped = Box::pin(stop.clone().cancelled_owned());
     let mut serving = Box::pin(crate::serve::serve(config, log, on_serving, socket.as_mut(), stopped));
-    let (mut next, mut checks) = (Next::Exit, JoinSet::new());
+    let mut next = Next::Exit;
+    let mut checks = JoinSet::new();
     loop {
         let OperationRequest { operation, reply } = tokio::select! {
             ended = &mut serving => return ended.map(|()| next),

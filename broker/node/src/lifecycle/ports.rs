@@ -87,8 +87,10 @@ fn reserve(ip: IpAddr, port: u16) -> Option<Reservation> {
 fn close(config: &mut Config, obstacle: String) {
     tracing::warn!("join_cluster will fail to and from this node: {obstacle}");
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    (config.peer.listen, config.peer.advertise) = (any, None);
-    (config.membership.listen, config.membership.advertise) = (any, None);
+    config.peer.listen = any;
+    config.peer.advertise = None;
+    config.membership.listen = any;
+    config.membership.advertise = None;
     config.cluster.joining.picks_ports = false;
     config.cluster.joining.obstacle = Some(obstacle);
 }

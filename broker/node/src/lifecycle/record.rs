@@ -52,7 +52,8 @@ impl Record {
 
     /// Atomically and durably writes the record to the file with this name.
     pub(super) fn write(&self, data: &Path, name: &str) -> Result<(), LifecycleError> {
-        let (path, draft) = (data.join(name), data.join(FILE).with_extension("new"));
+        let path = data.join(name);
+        let draft = data.join(FILE).with_extension("new");
         let write = || -> io::Result<()> {
             let mut file = File::create(&draft)?;
             file.write_all(&serde_json::to_vec_pretty(self)?)?;
@@ -133,7 +134,8 @@ pub(crate) async fn remember_peers(node: Arc<Node>) {
             }
         }
         if record != stored {
-            let (data, written) = (config.node.data.clone(), record.clone());
+            let data = config.node.data.clone();
+            let written = record.clone();
             match warren_tasks::spawn_blocking(move || written.write(&data, FILE)).await {
                 Ok(Ok(())) => stored = record,
                 Ok(Err(error)) => tracing::warn!(%error, "cannot store the addresses of the other nodes"),

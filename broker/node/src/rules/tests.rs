@@ -23,7 +23,8 @@ fn policy(limits: Limits) -> Policy {
 /// The rules of a queue with these arguments, apart from the cluster's version.
 fn rules_of(arguments: Arguments, policies: Vec<Policy>) -> Rules {
     let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
-    let (name, addresses) = ("a".to_owned(), Addresses::default());
+    let name = "a".to_owned();
+    let addresses = Addresses::default();
     let mut state = State::default();
     for command in [
         Command::RaiseVersion { to: VERSION },
@@ -91,7 +92,8 @@ fn a_policy_lowers_numbers_and_fills_in_missing_arguments() {
     arguments.extend(["x-message-ttl", "x-max-length"].map(|name| (name.to_owned(), Value::I32(5))));
     let rules = rules_of(arguments, vec![policy(limits)]);
     assert_eq!((rules.message_ttl, rules.max_length, rules.overflow), (Some(5), Some(3), Overflow::RejectPublish));
-    let (exchange, routing_key) = (Bytes::from_static(b"own"), Some(Bytes::from_static(b"key")));
+    let exchange = Bytes::from_static(b"own");
+    let routing_key = Some(Bytes::from_static(b"key"));
     assert_eq!(rules.dead_letter, Some(DeadLetter { exchange, routing_key, at_least_once: false }));
 }
 
@@ -107,7 +109,8 @@ fn a_policy_replaces_the_retention_of_a_stream() {
 
 #[test]
 fn a_policy_replaces_the_overflow_of_a_quorum_queue_unless_that_starts_to_drop_under_warrens_rule() {
-    let (drops, rejects) = ("drop-head", "reject-publish");
+    let drops = "drop-head";
+    let rejects = "reject-publish";
     for (kind, declared, by_policy, matching, expected) in [
         ("quorum", drops, rejects, Matching::Warren, Overflow::RejectPublish),
         ("quorum", drops, rejects, Matching::RabbitMq, Overflow::RejectPublish),

@@ -133,7 +133,8 @@ async fn a_transfer_is_accepted_once_its_queue_confirms() {
 #[tokio::test(start_paused = true)]
 async fn a_message_is_delivered_only_against_credit() {
     let node = node(0);
-    let (mut receiver, mut sender) = (Client::open(&node, None).await, Client::open(&node, None).await);
+    let mut receiver = Client::open(&node, None).await;
+    let mut sender = Client::open(&node, None).await;
     let source = Some(Source { address: Some("/queues/s".to_owned()), ..Source::default() });
     let attached = receiver.call(&Attach { role: Role::Receiver, source, ..Attach::default() }).await;
     assert!(matches!(&attached, Some(Body::Attach(attach)) if attach.source.is_some()), "{attached:?}");
@@ -155,7 +156,8 @@ async fn a_stalled_command_delays_later_ones_for_a_limited_time() {
     node.broker.stall(true);
     let mut delete = Bytes::from_static(b"\0\x53\x73\xc0\x16\x04\x40\x40\xa1\x09/queues/q\xa1\x06DELETE");
     client.out.transfer(Outgoing { channel: 0, handle: 0, delivery_id: 0, settled: true }, &mut &[][..], &mut delete);
-    let (start, attached) = (Instant::now(), client.call(&Attach { handle: 1, ..Attach::default() }).await);
+    let start = Instant::now();
+    let attached = client.call(&Attach { handle: 1, ..Attach::default() }).await;
     assert!(matches!(&attached, Some(Body::Attach(attach)) if attach.handle == 1), "{attached:?}");
     assert_eq!(start.elapsed().as_secs(), 5);
 }
@@ -163,7 +165,8 @@ async fn a_stalled_command_delays_later_ones_for_a_limited_time() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_client_receives_heartbeats_and_is_closed_after_the_idle_timeout() {
     let node = node(2);
-    let (client, start) = (Client::open(&node, Some(1200)).await, Instant::now());
+    let client = Client::open(&node, Some(1200)).await;
+    let start = Instant::now();
     let heartbeats = client.expect_close(condition::RESOURCE_LIMIT_EXCEEDED).await;
     assert!((Duration::from_secs(4)..Duration::from_secs(6)).contains(&start.elapsed()), "{:?}", start.elapsed());
     assert_eq!(heartbeats as u128, start.elapsed().as_millis() / 600, "one per half of the client's timeout");

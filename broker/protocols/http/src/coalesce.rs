@@ -68,9 +68,11 @@ mod tests {
     /// The second caller does not get the first result, which may lack a change that it has to see.
     #[tokio::test(start_paused = true)]
     async fn concurrent_callers_share_the_next_result() {
-        let (shared, made) = (Arc::new(Coalesced::default()), Arc::new(AtomicU32::new(0)));
+        let shared = Arc::new(Coalesced::default());
+        let made = Arc::new(AtomicU32::new(0));
         let ask = |after: u64| {
-            let (shared, made) = (Arc::clone(&shared), Arc::clone(&made));
+            let shared = Arc::clone(&shared);
+            let made = Arc::clone(&made);
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(after)).await;
                 let make = async {

@@ -73,7 +73,8 @@ pub(crate) fn wants_objects(headers: &HeaderMap) -> bool {
 
 /// The route of 0.1.0 that is asked for, unless the request shows that its program is a later one.
 fn route(request: &Request) -> Option<&'static str> {
-    let (headers, query) = (request.headers(), Query::parse(request.uri().query()));
+    let headers = request.headers();
+    let query = Query::parse(request.uri().query());
     let is_later = wants_warrens(headers)
         || !header_contains(headers, header::AUTHORIZATION, "basic ")
         || header_contains(headers, header::USER_AGENT, "rabbit")

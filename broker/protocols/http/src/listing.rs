@@ -341,7 +341,8 @@ mod tests {
             };
             let parts: Vec<Part> = [0..9, 9..10, 10..30].map(|names| list.part(rows(names))).into();
             assert!(parts.iter().all(|part| part.rows.len() <= 12));
-            let (spread, together) = (text(parts).await, text(vec![list.part(rows(0..30))]).await);
+            let spread = text(parts).await;
+            let together = text(vec![list.part(rows(0..30))]).await;
             assert_eq!(
                 (&spread["total_count"], &spread["item_count"]),
                 (&30.into(), &together["item_count"]),

@@ -133,7 +133,8 @@ impl Peers {
     ) -> mpsc::Receiver<Result<Bytes, PeerError>> {
         let (to, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let address = self.cluster.catalog().node(node).map(|node| node.addresses.peer.clone()).unwrap_or_default();
-        let (nodes, authorization) = (Arc::clone(&self.connections), authorization.to_owned());
+        let nodes = Arc::clone(&self.connections);
+        let authorization = authorization.to_owned();
         tokio::spawn(warren_tasks::inherited(async move {
             if let Err(error) = nodes.forward(&address, path, &authorization, body, &to).await {
                 // This fails only if the receiver has gone.
@@ -167,15 +168,17 @@ impl Peers {
     /// The part of [`Self::send_each`] that is not compiled again for each type of response.
     fn start_requests(&self, authorization: &str, method: &Method, paths: BTreeMap<NodeId, String>) -> Requests {
         let mut requests = Requests::default();
-        let (catalog, live) = (self.cluster.catalog(), self.cluster.live());
+        let catalog = self.cluster.catalog();
+        let live = self.cluster.live();
         for (node, path) in paths {
             let Some(known) = catalog.node(node) else { continue };
             if known.name == self.cluster.name() {
                 requests.here = Some(node);
             } else if live.iter().any(|process| process.node == node) {
                 let target = Target { peer: known.addresses.peer.clone(), http: known.addresses.http.clone() };
-                let (nodes, authorization, method) =
-                    (Arc::clone(&self.connections), authorization.to_owned(), method.clone());
+                let nodes = Arc::clone(&self.connections);
+                let authorization = authorization.to_owned();
+                let method = method.clone();
                 requests.pending.spawn(warren_tasks::inherited(async move {
                     let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
                     (node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
@@ -301,7 +304,8 @@ impl Connections {
         path: String,
         authorization: String,
     ) -> Result<Bytes, PeerError> {
-        let (agent, uri) = (self.earlier.clone(), format!("http://{address}{path}"));
+        let agent = self.earlier.clone();
+        let uri = format!("http://{address}{path}");
         let asked = warren_tasks::spawn_blocking(move || {
             let request = Request::builder().method(method).uri(uri).header("authorization", authorization);
             let request = request.body(()).map_err(|error| failed(&error))?;

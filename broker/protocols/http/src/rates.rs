@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn there_is_a_rate_from_the_second_reading_on() {
-        let (rates, start) = (Rates::default(), Instant::now());
+        let rates = Rates::default();
+        let start = Instant::now();
         let read = |seconds: u64, count: u64| rates.of("a", &[count, 0], start + Duration::from_secs(seconds));
         assert_eq!(read(0, 100), [0.0, 0.0]);
         assert_eq!(read(5, 200), [20.0, 0.0]);
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn only_gauges_fall() {
-        let (rates, start) = (Rates::default(), Instant::now());
+        let rates = Rates::default();
+        let start = Instant::now();
         let then = start + Duration::from_secs(5);
         rates.of("counter", &[100], start);
         rates.of_gauges("gauge", &[100], start);

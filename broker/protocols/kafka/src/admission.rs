@@ -94,7 +94,8 @@ fn rejected_records(
 ) -> Result<Vec<(i32, String)>, Failure> {
     let records = batch.records()?;
     let rejected = records.iter().flatten().zip(0..).filter_map(|(record, index)| {
-        let (max_timestamp, lacks_key) = (record.timestamp, record.key.is_none());
+        let max_timestamp = record.timestamp;
+        let lacks_key = record.key.is_none();
         let min_timestamp = Some(record.timestamp).filter(|timestamp| *timestamp != -1);
         let failure = check(Summary { max_timestamp, min_timestamp, lacks_key, size: 0 }).err()?;
         Some((index, failure.message))

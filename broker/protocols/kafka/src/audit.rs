@@ -35,8 +35,12 @@ impl<'a> Audit<'a> {
         if code != ErrorCode::NONE && self.unsuccessful > MAX_UNSUCCESSFUL {
             return;
         }
-        let (Session { access, info, .. }, api, status) = (self.session, self.api, code.0);
-        let (user, vhost, resource) = (access.user.as_str(), access.vhost.as_str(), format!("{resource:.600}"));
+        let Session { access, info, .. } = self.session;
+        let api = self.api;
+        let status = code.0;
+        let user = access.user.as_str();
+        let vhost = access.vhost.as_str();
+        let resource = format!("{resource:.600}");
         let client = info.addresses.map(|(peer, _)| peer.ip().to_canonical().to_string()).unwrap_or_default();
         info!(target: "audit", user, client = %client, vhost, outcome, status, "Kafka {api} {resource:?}");
         self.session.broker().events().emit(|| {

@@ -162,7 +162,8 @@ pub(crate) fn api_versions(mut header: Header) -> Vec<Bytes> {
         response.finalized_features.push(finalized);
     }
     if !m::api_versions::Request::VERSIONS.contains(&header.version) {
-        (header.version, response.error_code) = (0, ErrorCode::UNSUPPORTED_VERSION);
+        header.version = 0;
+        response.error_code = ErrorCode::UNSUPPORTED_VERSION;
     }
     header.response::<m::api_versions::Request>(&response)
 }

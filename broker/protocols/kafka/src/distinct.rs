@@ -31,7 +31,8 @@ pub(crate) fn distinct_partitions<P>(
     topics: impl IntoIterator<Item = (String, Vec<P>)>,
     index: impl Fn(&P) -> i32,
 ) -> Vec<(String, Vec<P>)> {
-    let (mut merged, mut places) = (Vec::<(String, Vec<P>)>::new(), HashMap::new());
+    let mut merged = Vec::<(String, Vec<P>)>::new();
+    let mut places = HashMap::new();
     for (name, partitions) in topics {
         let place = *places.entry(name).or_insert_with_key(|name| {
             merged.push((name.clone(), Vec::new()));

@@ -51,7 +51,9 @@ pub(crate) fn find(session: &Session, topic: &str, uuid: Uuid) -> Option<String>
 }
 
 fn publishes(exchange: &str, batch: &Batch) -> Result<Vec<Publish>, Failure> {
-    let (exchange, records, mut publishes) = (ShortStr::truncated(exchange), batch.records()?, Vec::new());
+    let exchange = ShortStr::truncated(exchange);
+    let records = batch.records()?;
+    let mut publishes = Vec::new();
     for record in records.iter() {
         let record = record?;
         let routing_key = ShortStr::try_from(records.share(record.key.unwrap_or_default())).map_err(|_| {
@@ -73,7 +75,8 @@ pub(crate) async fn publish(session: &Session, exchange: &str, batch: &Batch) ->
     }
     let convert = || publishes(exchange, batch);
     let publishes = if batch.is_large() { heavy::run(convert).await? } else { convert()? };
-    let (clients, access) = (Arc::clone(&session.server.clients), session.access.clone());
+    let clients = Arc::clone(&session.server.clients);
+    let access = session.access.clone();
     let timeout = clients.settings().queue_timeout;
     let mut channel = RequestChannel::open(clients, &PROTOCOL, session.info.name.clone(), access, timeout);
     match channel.publish_all(&publishes).await {

@@ -96,7 +96,8 @@ impl<'a> View<'a> {
     }
 
     pub(crate) async fn find(&self, wanted: &metadata::RequestTopic) -> Result<metadata::Topic, Failure> {
-        let (session, name) = (self.session, wanted.name.as_deref().unwrap_or_default());
+        let session = self.session;
+        let name = wanted.name.as_deref().unwrap_or_default();
         if let Some(exchange) = exchange::find(session, name, wanted.topic_id) {
             return self.describe_exchange(&exchange).await;
         }
@@ -192,7 +193,8 @@ impl<'a> View<'a> {
         self.session.operate(|ops| ops.access.check(ops.catalog, Verb::Write, &ops.access.exchange(exchange))).await?;
         let id = exchange::id(exchange);
         let leader_id = self.any_broker(id).unwrap_or(-1);
-        let (replica_nodes, isr_nodes) = (vec![leader_id], vec![leader_id]);
+        let replica_nodes = vec![leader_id];
+        let isr_nodes = vec![leader_id];
         Ok(metadata::Topic {
             name: Some(exchange::topic_name(exchange)),
             topic_id: self.session.uuid(id),

@@ -25,7 +25,8 @@ pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offse
     let mut response = list_offsets::Response::default();
     let named: Vec<_> = request.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect();
     for (name, wanted) in distinct_partitions(named, |partition| partition.partition_index) {
-        let (topic, mut searches) = (session.topic(&name).await, Vec::new());
+        let topic = session.topic(&name).await;
+        let mut searches = Vec::new();
         for partition in wanted {
             let stream = session.open(&topic, partition.partition_index, Verb::Read).await;
             searches.push((partition.partition_index, partition.timestamp, stream));
@@ -37,7 +38,8 @@ pub(crate) async fn list_offsets(Call { session, .. }: Call, request: list_offse
         let results: Vec<_> = in_order(searches, run).collect().await;
         let mut partitions = Vec::new();
         for (partition_index, result) in results {
-            let (error_code, (offset, timestamp)) = (retriable(&result), result.unwrap_or(NOT_FOUND));
+            let error_code = retriable(&result);
+            let (offset, timestamp) = result.unwrap_or(NOT_FOUND);
             // The log does not record which leader wrote a record, and a committed offset is valid in every later epoch.
             let partition = partition_of(&topic, partition_index).ok();
             let epoch = partition.filter(|_| offset >= 0).and_then(|it| i32::try_from(it.epoch()).ok());
@@ -78,13 +80,14 @@ async fn search(stream: Stream, timestamp: i64, isolation: Isolation) -> Result<
 
 /// Finds the first record whose timestamp is at least `time`, in milliseconds since 1970.
 async fn first_since(stream: &Stream, time: u64, isolation: Isolation) -> Result<Found, Failure> {
-    let (mut fetch, time) =
-        (Fetch { max_bytes: 1, isolation, ..Fetch::new(Start::Timestamp(time)) }, time.cast_signed());
+    let mut fetch = Fetch { max_bytes: 1, isolation, ..Fetch::new(Start::Timestamp(time)) };
+    let time = time.cast_signed();
     let mut after = 0;
     for _ in 0..MAX_BATCHES {
         let fetched = stream.fetch(fetch).await?;
         let Some(stored) = fetched.messages.first() else { return Ok(NOT_FOUND) };
-        let (base, first) = (stored.offset.0.cast_signed(), fetched.bounds.first.0.cast_signed());
+        let base = stored.offset.0.cast_signed();
+        let first = fetched.bounds.first.0.cast_signed();
         let found = if stored.message.envelope.format() == Format::KAFKA_BATCH {
             let batch = Batch::parse(stored.message.body.clone())?;
             let records = warren_broker::process::heavy::unpack(&stored.message, || batch.records())?;
@@ -110,7 +113,8 @@ pub(crate) async fn offset_for_leader_epoch(
 ) -> offset_for_leader_epoch::Response {
     let mut response = offset_for_leader_epoch::Response::default();
     for wanted in request.topics {
-        let (topic, mut partitions) = (session.topic(&wanted.topic).await, Vec::new());
+        let topic = session.topic(&wanted.topic).await;
+        let mut partitions = Vec::new();
         for offset_for_leader_epoch::Partition { partition, leader_epoch, .. } in wanted.partitions {
             let end =
                 async { Ok(session.open(&topic, partition, Verb::Read).await?.look_up_bounds().await?.end) }.await;
@@ -132,10 +136,12 @@ pub(crate) async fn delete_records(
     Call { session, .. }: Call,
     request: delete_records::Request,
 ) -> delete_records::Response {
-    let (mut response, mut audit) = (delete_records::Response::default(), Audit::new(&session, "DeleteRecords"));
+    let mut response = delete_records::Response::default();
+    let mut audit = Audit::new(&session, "DeleteRecords");
     let named: Vec<_> = request.topics.into_iter().map(|topic| (topic.name, topic.partitions)).collect();
     for (name, wanted) in distinct_partitions(named, |partition| partition.partition_index) {
-        let (topic, mut partitions) = (session.topic(&name).await, Vec::new());
+        let topic = session.topic(&name).await;
+        let mut partitions = Vec::new();
         for delete_records::Partition { partition_index, offset } in wanted {
             let first = async {
                 let stream = session.open(&topic, partition_index, Verb::Configure).await?;
@@ -145,7 +151,8 @@ pub(crate) async fn delete_records(
                 truncate(&stream, offset).await
             };
             let first = first.await;
-            let (error_code, low_watermark) = (Failure::fields(&first).0, first.unwrap_or(-1));
+            let error_code = Failure::fields(&first).0;
+            let low_watermark = first.unwrap_or(-1);
             let before = low_watermark.max(offset);
             audit.record(format_args!("{name:.300} partition {partition_index} before offset {before}"), error_code);
             partitions.push(delete_records::PartitionResult { partition_index, low_watermark, error_code });

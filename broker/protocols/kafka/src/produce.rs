@@ -42,7 +42,8 @@ type Appending = Boxed<Result<(i64, Option<i64>), Failure>>;
 /// Sends the request's batches to their streams, and returns the future of the response. Every setting of `acks` waits
 /// for the commit.
 pub(crate) async fn produce(call: Call, header: Header, request: Request) -> Reply {
-    let (session, acks) = (&call.session, request.acks);
+    let session = &call.session;
+    let acks = request.acks;
     let mut transaction = Producing::of(&call, &request).await;
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut reportable = MAX_REJECTED_RECORDS;

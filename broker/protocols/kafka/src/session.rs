@@ -58,7 +58,8 @@ pub(crate) fn broker_id(node: NodeId) -> i32 {
 
 impl Session {
     pub(crate) fn new(server: Arc<Server>, advertised: Arc<Advertisement>, context: &mut Context) -> Self {
-        let (info, access) = (context.info().clone(), context.access().clone());
+        let info = context.info().clone();
+        let access = context.access().clone();
         Self {
             topics: Mutex::new(TopicCache::new(server.clients.broker())),
             server,

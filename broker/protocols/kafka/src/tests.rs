@@ -114,7 +114,8 @@ async fn pipelined_produce_requests_are_answered_in_order_after_their_commits() 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_fetch_receives_the_record_of_a_producer_that_disconnects_without_acks() {
     let node = node();
-    let (mut consumer, mut producer) = (Client::open(&node).await, Client::open(&node).await);
+    let mut consumer = Client::open(&node).await;
+    let mut producer = Client::open(&node).await;
     let partitions = vec![fetch::Partition { partition_max_bytes: 1024, ..Default::default() }];
     let topics = vec![fetch::Topic { topic: "s".to_owned(), partitions, ..Default::default() }];
     let header =
@@ -136,23 +137,27 @@ async fn idle_partitions_cause_no_requests_to_their_streams() {
         for name in &names {
             node.broker.declare(name, [("x-queue-type".to_owned(), Value::text("stream"))].into());
         }
-        let (mut consumer, mut producer) = (Client::open(&node).await, Client::open(&node).await);
+        let mut consumer = Client::open(&node).await;
+        let mut producer = Client::open(&node).await;
         let partitions = vec![fetch::Partition { partition_max_bytes: 1024, ..Default::default() }];
         let topic = |topic| fetch::Topic { topic, partitions: partitions.clone(), ..Default::default() };
-        let (topics, session_epoch) = (names.into_iter().map(topic).collect(), if has_session { 0 } else { -1 });
+        let topics = names.into_iter().map(topic).collect();
+        let session_epoch = if has_session { 0 } else { -1 };
         let mut request = fetch::Request { max_wait_ms, min_bytes: 1, session_epoch, topics, ..Default::default() };
         let mut fetch_once = async || {
             let header = consumer.send(12, &request).await;
             let response = consumer.response::<fetch::Request>(&header).await;
             if has_session {
-                (request.session_id, request.session_epoch) = (response.session_id, request.session_epoch + 1);
+                request.session_id = response.session_id;
+                request.session_epoch = request.session_epoch + 1;
                 request.topics.clear();
             }
             let has_records = |topic: &&fetch::TopicResponse| topic.partitions[0].records.as_ref().unwrap().size() > 0;
             (response.responses.len(), response.responses.iter().filter(has_records).count())
         };
         assert_eq!(fetch_once().await, (20, 0));
-        let (before, unchanged) = (node.broker.requests().len(), if has_session { 0 } else { 19 });
+        let before = node.broker.requests().len();
+        let unchanged = if has_session { 0 } else { 19 };
         for _ in 0..10 {
             assert_eq!(fetch_once().await, (if has_session { 0 } else { 20 }, 0));
         }
@@ -178,7 +183,8 @@ async fn an_unused_fetch_session_is_evicted() {
         let header = client.send(12, &request).await;
         let response = client.response::<fetch::Request>(&header).await;
         assert_eq!(response.error_code, expected);
-        (request.session_id, request.session_epoch) = (response.session_id, request.session_epoch + 1);
+        request.session_id = response.session_id;
+        request.session_epoch = request.session_epoch + 1;
     }
 }
 

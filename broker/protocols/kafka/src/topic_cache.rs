@@ -65,6 +65,7 @@ impl TopicCache {
     }
 
     pub(crate) fn clear(&mut self) {
-        (self.topics, self.partitions) = (HashMap::new(), 0);
+        self.topics = HashMap::new();
+        self.partitions = 0;
     }
 }

@@ -18,7 +18,8 @@ fn failed(name: String, error_code: ErrorCode) -> Topic {
 
 pub(crate) async fn describe(Call { session, .. }: Call, request: Request) -> Response {
     let mut names: BTreeSet<String> = request.topics.into_iter().map(|topic| topic.name).collect();
-    let (lists_all, mut response) = (names.is_empty(), Response::default());
+    let lists_all = names.is_empty();
+    let mut response = Response::default();
     if let Some(cursor) = &request.cursor.0
         && (cursor.partition_index < 0 || !(lists_all || names.contains(&cursor.topic_name)))
     {
@@ -34,7 +35,8 @@ pub(crate) async fn describe(Call { session, .. }: Call, request: Request) -> Re
         include_topic_authorized_operations: true,
         ..Default::default()
     };
-    let (view, start) = (View::new(&session, &options), request.cursor.0.unwrap_or_default());
+    let view = View::new(&session, &options);
+    let start = request.cursor.0.unwrap_or_default();
     let mut room = request.response_partition_limit.clamp(1, MAX_PAGE) as usize;
     for name in names.split_off(&start.topic_name) {
         let found = match view.find(&metadata::RequestTopic { name: Some(name.clone()), ..Default::default() }).await {
@@ -45,7 +47,8 @@ pub(crate) async fn describe(Call { session, .. }: Call, request: Request) -> Re
             }
         };
         let first = if name == start.topic_name { start.partition_index as usize } else { 0 };
-        let (end, count) = (first + room, found.partitions.len());
+        let end = first + room;
+        let count = found.partitions.len();
         if room > 0 {
             let page = page(&session, &name, found, first..end);
             room -= page.partitions.len();

@@ -159,7 +159,8 @@ impl Bindings {
         queue: QueueId,
         key: Option<&'k str>,
     ) -> impl Iterator<Item = &'a Binding> + use<'a, 'k> {
-        let (destination, routing_key) = (Destination::Queue(queue), key.unwrap_or_default().to_owned());
+        let destination = Destination::Queue(queue);
+        let routing_key = key.unwrap_or_default().to_owned();
         let first = Binding { destination: destination.clone(), routing_key, arguments: Arguments::new() };
         let exchange = operations.catalog.exchange(&operations.access.vhost, &self.exchange).ok();
         let from_first = exchange.map(|exchange| exchange.bindings.range(first..));
@@ -169,7 +170,8 @@ impl Bindings {
     }
 
     fn request(&self, operations: Operations<'_>, queue: &str, routing_key: String, arguments: Arguments) -> Bind {
-        let (vhost, exchange) = (operations.access.vhost.clone(), self.exchange.clone());
+        let vhost = operations.access.vhost.clone();
+        let exchange = self.exchange.clone();
         let destination = DestinationName::Queue(queue.to_owned());
         Bind { vhost, exchange, destination, routing_key, arguments, owner: operations.owner }
     }

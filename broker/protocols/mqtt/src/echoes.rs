@@ -72,7 +72,8 @@ mod tests {
         let admit = |echoes: &mut Echoes, path, publisher| {
             echoes.admit(path, [Publication { qos: 1, publisher, ..Publication::default() }].into_iter())
         };
-        let (mut echoes, queue) = (Echoes::new(7), [true, false]);
+        let mut echoes = Echoes::new(7);
+        let queue = [true, false];
         // The first echo is lost.
         echoes.on_routed(queue);
         echoes.on_answered(queue);

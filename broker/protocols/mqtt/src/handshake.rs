@@ -149,7 +149,8 @@ fn credentials<'a>(
     handshake: &Handshake,
     connect: &'a Connect,
 ) -> Result<(&'a str, &'static str, Credentials), Fault> {
-    let (config, name) = (&server.config, connect.user.as_deref().unwrap_or_default());
+    let config = &server.config;
+    let name = connect.user.as_deref().unwrap_or_default();
     // A colon is part of the user name unless a virtual host precedes it.
     let is_vhost = |(vhost, _): &(&str, &str)| handshake.clients().broker().catalog().vhost(vhost).is_ok();
     let (vhost, user) = name.rsplit_once(':').filter(is_vhost).unwrap_or((&config.default_vhost, name));
@@ -209,13 +210,15 @@ async fn claim(
     connect: &Connect,
     session_expiry: u32,
 ) -> Result<(Claim, Option<Resumed>), Fault> {
-    let (exchange, queue) = (server.config.exchange.clone(), queues::session_queue(&connect.client_id));
+    let exchange = server.config.exchange.clone();
+    let queue = queues::session_queue(&connect.client_id);
     let mut bindings =
         Bindings { topology: connection.context.topology(false), exchange, queue, has_foreign_keys: false };
     if let Some(will) = &connect.will {
         bindings.topology.check(|operations| operations.check_publication(&bindings.exchange, &will.topic)).await?;
     }
-    let (client_id, clean_start) = (connect.client_id.clone(), connect.clean_start);
+    let client_id = connect.client_id.clone();
+    let clean_start = connect.clean_start;
     let request = warren_mqtt_state::Connect { client_id, clean_start, session_expiry, will: will(connect) };
     let claim = server.state.connect(connection.context.access(), request).await?;
     if !claim.session_present() {
@@ -236,7 +239,8 @@ async fn permitted_subscriptions(
     connection: &mut Connection,
 ) -> Result<Option<Resumed>, Fault> {
     let Some(stored) = bindings.load().await? else { return Ok(None) };
-    let (count, mut permitted) = (stored.len(), Vec::new());
+    let count = stored.len();
+    let mut permitted = Vec::new();
     for (filter, options) in stored {
         let Err(error) = bindings.authorize(&filter, options.path).await else {
             permitted.push((filter, options));

@@ -21,7 +21,8 @@ impl KeepAlive {
 
     #[inline]
     pub(crate) fn on_activity(&mut self, now: Instant) {
-        (self.last_activity, self.deadline) = (now, None);
+        self.last_activity = now;
+        self.deadline = None;
     }
 
     /// Call this at each tick and at the deadline.

@@ -120,7 +120,8 @@ impl Outbound {
     pub(crate) fn new(quota: u16, alias_maximum: u16, publisher: u64, first_unsent: Option<Offset>) -> Self {
         // After a crash, the client may still hold identifiers of retained messages that nothing has stored.
         let last_id = rand::random_range(QUEUE_IDS..u16::MAX);
-        let (in_flight, aliases) = (FxHashMap::default(), OutboundAliases::new(alias_maximum));
+        let in_flight = FxHashMap::default();
+        let aliases = OutboundAliases::new(alias_maximum);
         let frontier = Frontier { next: first_unsent.unwrap_or(Offset(0)), is_complete: first_unsent.is_some() };
         let echoes = Echoes::new(publisher);
         Self {
@@ -283,7 +284,8 @@ impl Outbound {
             Some(None) if !dup => return false,
             remaining => remaining.map(Option::unwrap_or_default),
         };
-        let (topic, Selection { qos, retain, identifiers }) = (publication.topic.as_bytes(), selection);
+        let topic = publication.topic.as_bytes();
+        let Selection { qos, retain, identifiers } = selection;
         let plain = PublishHead {
             dup,
             qos: *qos,
@@ -295,7 +297,8 @@ impl Outbound {
             subscription_ids: identifiers,
             properties: publication.properties,
         };
-        let (version, payload) = (out.version, publication.payload);
+        let version = out.version;
+        let payload = publication.payload;
         let fits = |head: &PublishHead<'_>| head.packet_size(version, payload.len()) <= out.max_packet_size;
         let aliased = match self.aliases.get(topic) {
             Some(alias) => Some(PublishHead { topic: &[], topic_alias: Some(alias), ..plain }),
@@ -398,7 +401,8 @@ mod tests {
 
     #[test]
     fn a_message_waits_for_its_identifier_and_for_the_quota() {
-        let (mut outbound, mut out) = (Outbound::new(2, 0, 1, None), Output::new(Version::V3_1_1));
+        let mut outbound = Outbound::new(2, 0, 1, None);
+        let mut out = Output::new(Version::V3_1_1);
         let wrapped = 5 + u64::from(QUEUE_IDS);
         outbound.send(&mut out, message(5, "a"));
         outbound.send(&mut out, message(wrapped, "b"));
@@ -413,7 +417,8 @@ mod tests {
 
     #[test]
     fn an_oversized_message_is_skipped_without_using_an_alias() {
-        let (mut outbound, mut out) = (Outbound::new(9, 1, 1, None), Output::new(Version::V5));
+        let mut outbound = Outbound::new(9, 1, 1, None);
+        let mut out = Output::new(Version::V5);
         out.max_packet_size = 16;
         for (offset, topic) in (0..).zip(["much/too/long/for/the/client", "a", "b", "a"]) {
             outbound.send(&mut out, message(offset, topic));

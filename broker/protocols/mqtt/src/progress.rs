@@ -150,7 +150,8 @@ impl Progress {
     /// The origin by which queues recognize a repeat of this publish. A clean session repeats none.
     pub(crate) fn origin(&self, id: u16) -> Option<Origin> {
         let record = self.record.as_ref().filter(|record| record.origin != 0)?;
-        let (sequence, floor) = (record.received.get(&id)?.sequence, *record.sequences.first()?);
+        let sequence = record.received.get(&id)?.sequence;
+        let floor = *record.sequences.first()?;
         Some(Origin { queue: RemoteQueue::session(record.origin), sequence, floor })
     }
 
@@ -296,7 +297,8 @@ impl Progress {
             }
             _ => return Err(Fault::unavailable("the session's queue cannot store the QoS 2 state")),
         };
-        (self.position, self.stored) = (Some(Box::new((self.next_version(), metadata))), ticket);
+        self.position = Some(Box::new((self.next_version(), metadata)));
+        self.stored = ticket;
         Ok(Next::Continue)
     }
 
@@ -410,7 +412,8 @@ mod tests {
     #[test]
     fn a_conflict_fences_a_connection_unless_it_is_with_its_own_write() {
         let mut queue = Queue::default();
-        let (mut old, mut new) = (queue.connect(), queue.connect());
+        let mut old = queue.connect();
+        let mut new = queue.connect();
         old.on_publish(1);
         new.on_publish(2);
         assert_eq!(queue.store(&mut new, 2), Ok(Next::Continue));

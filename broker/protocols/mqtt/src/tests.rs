@@ -49,7 +49,8 @@ struct Client {
 impl Client {
     async fn log_in(node: &Node, id: &str, password: &'static str, keep_alive: u16) -> (Self, Reason) {
         let mut client = Self { pipe: node.pipe(), packets: PacketReader::client(Version::V5, MAX_PACKET_SIZE) };
-        let (user, password) = (Some("guest".to_owned()), Some(password.into()));
+        let user = Some("guest".to_owned());
+        let password = Some(password.into());
         client
             .send(Packet::Connect(Box::new(Connect { user, password, keep_alive, ..Connect::new(Version::V5, id) })))
             .await;
@@ -95,7 +96,8 @@ async fn a_wrong_password_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_publish_is_acknowledged_and_delivered_once_its_queue_confirms() {
     let node = node();
-    let (mut subscriber, mut publisher) = (Client::open(&node, "c", 0).await, Client::open(&node, "p", 0).await);
+    let mut subscriber = Client::open(&node, "c", 0).await;
+    let mut publisher = Client::open(&node, "p", 0).await;
     let filters = vec![("a/+".to_owned(), SubscriptionOptions { qos: QoS::AtLeastOnce, ..Default::default() })];
     subscriber.send(Packet::Subscribe(Subscribe { id: 1, filters, properties: Properties::default() })).await;
     assert!(matches!(subscriber.packet().await, Some(Packet::SubAck(_))));

@@ -93,7 +93,8 @@ pub(crate) async fn negotiate(
         }
     };
 
-    (wire.frames.version, wire.out.version) = (version, version);
+    wire.frames.version = version;
+    wire.out.version = version;
     wire.frames.max_body_size = tuning.frame_max as usize;
     if is_connect {
         let heartbeat = format!("{},{}", intervals.send, intervals.receive);

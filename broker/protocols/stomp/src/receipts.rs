@@ -55,7 +55,8 @@ impl Receipts {
     fn add(&mut self, id: &[u8], is_publish: bool, is_cause: bool) {
         self.ids.extend_from_slice(id);
         self.causes += usize::from(is_cause);
-        let (tag, id_len) = (self.published, id.len());
+        let tag = self.published;
+        let id_len = id.len();
         self.waiting.push_back(Receipt { tag, id_len, is_rejected: false, is_publish, is_cause });
     }
 

@@ -94,7 +94,8 @@ impl Subscriptions {
         }
         let mut id_prefix = BytesMut::new();
         put_escaped(&mut id_prefix, self.version, format!("{tag}{SEPARATOR}{}{SEPARATOR}", self.session).as_bytes());
-        let (id, held) = (id.map(<[u8]>::to_vec), BTreeSet::new());
+        let id = id.map(<[u8]>::to_vec);
+        let held = BTreeSet::new();
         let subscription = Subscription { id, mode, queue: String::new(), owns_queue: false, held, id_prefix };
         Ok(self.by_tag.entry(tag.clone()).or_insert(subscription))
     }

@@ -145,7 +145,8 @@ async fn a_subscription_with_invalid_arguments_declares_no_queue() {
 async fn a_silent_client_receives_heartbeats_and_is_dropped_after_two_intervals() {
     let node = node();
     let mut client = Client::open(&node, "2500,1000").await;
-    let (start, mut heartbeats) = (Instant::now(), bytes::BytesMut::new());
+    let start = Instant::now();
+    let mut heartbeats = bytes::BytesMut::new();
     while client.pipe.read(&mut heartbeats).await {}
     assert!((Duration::from_secs(5)..Duration::from_secs(7)).contains(&start.elapsed()), "{:?}", start.elapsed());
     assert_eq!(heartbeats, "\n".repeat(start.elapsed().as_secs() as usize));

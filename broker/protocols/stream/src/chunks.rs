@@ -50,7 +50,9 @@ impl Chunks {
 
     /// Replaces the messages.
     pub(crate) fn fill(&mut self, messages: Vec<Stored>) {
-        (self.messages, self.unpacker, self.scratch) = (messages.into(), None, BytesMut::new());
+        self.messages = messages.into();
+        self.unpacker = None;
+        self.scratch = BytesMut::new();
     }
 
     /// Keeps the undelivered messages within the memory budget. Call it at the end of a turn.
@@ -80,7 +82,10 @@ impl Chunks {
     ) -> Option<ChunkHeader> {
         self.unpack_first(skipped);
         let &mut Stored { offset, time, .. } = self.messages.get_mut(0)?;
-        let (mut count, mut total, mut bytes, mut next) = (0, 0, 0, offset);
+        let mut count = 0;
+        let mut total = 0;
+        let mut bytes = 0;
+        let mut next = offset;
         while let Some(stored) = self.messages.get_mut(count) {
             let is_foreign = !is_native(&stored.message);
             if stored.offset != next || stored.time != time || (is_foreign && stored.message.envelope.is_batch()) {
@@ -94,7 +99,9 @@ impl Chunks {
             if count > 0 && (bytes > max_bytes || total + entries > u64::from(MAX_ENTRIES)) {
                 break;
             }
-            (count, total, next) = (count + 1, total + entries, stored.end());
+            count = count + 1;
+            total = total + entries;
+            next = stored.end();
         }
         let messages = (next.0 - offset.0) as u32;
         let header = ChunkHeader { entries: total as u16, messages, timestamp: time, first_offset: offset.0 };
@@ -114,7 +121,8 @@ impl Chunks {
             self.messages.get_mut(0).filter(|it| it.message.envelope.is_batch() && !is_native(&it.message))
         {
             let unpacker = self.unpacker.get_or_insert_with(|| Unpacker::new(batch.offset, batch.message.clone()));
-            let (time, part) = (batch.time, unpacker.next_part(&self.selection, &skipped));
+            let time = batch.time;
+            let part = unpacker.next_part(&self.selection, &skipped);
             // A start beyond the end of the stream stands for that end.
             let start = self.start.filter(|start| *start < batch.end()).unwrap_or(batch.offset);
             if self.unpacker.take_if(|unpacker| unpacker.is_done()).is_some() {
@@ -147,7 +155,8 @@ mod tests {
         let envelope = Envelope { format: Format::AMQP_10, ..Envelope::default() }.encode();
         let message = Message { envelope, body: "123456".into(), ..Message::default() };
         let stored = |(offset, time)| Stored { offset: Offset(offset), time, message: message.clone() };
-        let (mut chunks, mut out) = (Chunks::default(), Output::default());
+        let mut chunks = Chunks::default();
+        let mut out = Output::default();
         chunks.fill([(0, 1), (1, 1), (3, 1), (4, 2), (5, 2), (6, 2), (7, 2)].map(stored).into());
         let headers = std::iter::from_fn(|| chunks.deliver(&mut out, 0, None, 30, |_, _| ()));
         let found: Vec<_> = headers.map(|header| (header.first_offset, header.entries, header.timestamp)).collect();
@@ -164,7 +173,8 @@ mod tests {
                 message: Message { envelope, body: "x".into(), ..Message::default() },
             }
         };
-        let (mut chunks, skipped) = (Chunks::default(), std::cell::Cell::new(None));
+        let mut chunks = Chunks::default();
+        let skipped = std::cell::Cell::new(None);
         chunks.fill([(4, Format::KAFKA_BATCH, Some(2)), (6, Format::AMQP_10, None)].map(stored).into());
         let header = chunks.deliver(&mut Output::default(), 0, None, 30, |offset, _| skipped.set(Some(offset)));
         assert_eq!((skipped.get(), header.map(|header| header.first_offset)), (Some(Offset(4)), Some(6)));

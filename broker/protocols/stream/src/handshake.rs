@@ -53,7 +53,9 @@ async fn negotiate(
     handshake: &Handshake,
 ) -> Result<Opened, End> {
     let mut tuning = Tuning { channel_max: 0, frame_max: settings.frame_max, heartbeat: settings.heartbeat };
-    let (mut properties, mut login, mut wants_committed) = (FieldTable::default(), None, false);
+    let mut properties = FieldTable::default();
+    let mut login = None;
+    let mut wants_committed = false;
     loop {
         // An unauthenticated client that does not read must not accumulate responses.
         driver.flush(wire).await?;

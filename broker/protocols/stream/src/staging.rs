@@ -61,7 +61,8 @@ impl Staging {
 
     #[inline]
     pub(crate) fn add(&mut self, Published { publishing_id, filter_value, entry }: Published<'_>) {
-        let (is_alone, is_named) = (entry.sub_batch.is_some() || self.keeps_separate, !self.reference.is_empty());
+        let is_alone = entry.sub_batch.is_some() || self.keeps_separate;
+        let is_named = !self.reference.is_empty();
         let is_repeated = is_named && self.publishing_ids.last().is_some_and(|last| publishing_id <= *last);
         // The lengths are compared first, because most filter values are empty and `memcmp` is slow for those.
         let has_same_value = filter_value.len() == self.filter_value.len()
@@ -117,7 +118,9 @@ impl Staging {
     pub(crate) fn take(&mut self) -> (Vec<Message>, Vec<u64>) {
         self.finish_batch(false);
         // An idle publisher must not keep a buffer.
-        (self.batch, self.sequences, self.offsets) = (BytesMut::new(), BytesMut::new(), 0);
+        self.batch = BytesMut::new();
+        self.sequences = BytesMut::new();
+        self.offsets = 0;
         (std::mem::take(&mut self.messages), std::mem::take(&mut self.publishing_ids))
     }
 }
@@ -155,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_batch_of_tiny_messages_fits_into_a_chunk() {
-        let (mut staging, entry) = (Staging::new("s", "", usize::MAX, true), entries(MESSAGE).next().unwrap().unwrap());
+        let mut staging = Staging::new("s", "", usize::MAX, true);
+        let entry = entries(MESSAGE).next().unwrap().unwrap();
         (0..5000).for_each(|publishing_id| staging.add(Published { publishing_id, filter_value: b"", entry }));
         assert_eq!(staging.take().0.iter().map(Message::span).collect::<Vec<_>>(), [4096, 904]);
     }

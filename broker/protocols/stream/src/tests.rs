@@ -121,7 +121,8 @@ async fn a_chunk_is_delivered_only_against_credit() {
     client.request(Key::DeclarePublisher, &[&[3], &string(""), &string("s")], Code::Ok).await;
     client.publish().await;
     client.expect(Key::PublishConfirm as u16).await;
-    let (from_first, no_credit) = (1u16.to_be_bytes(), 0u16.to_be_bytes());
+    let from_first = 1u16.to_be_bytes();
+    let no_credit = 0u16.to_be_bytes();
     client.request(Key::Subscribe, &[&[5], &string("s"), &from_first, &no_credit], Code::Ok).await;
     client.pipe.expect_silence().await;
     client.send(Key::Credit as u16, &[&[5], &1u16.to_be_bytes()]).await;
@@ -132,7 +133,8 @@ async fn a_chunk_is_delivered_only_against_credit() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_client_receives_heartbeats_and_is_dropped_after_two_intervals() {
     let node = node();
-    let (mut client, start) = (Client::open(&node, 2).await, Instant::now());
+    let mut client = Client::open(&node, 2).await;
+    let start = Instant::now();
     client.expect(Key::Heartbeat as u16).await;
     client.expect(Key::Heartbeat as u16).await;
     client.expect_end().await;

@@ -19,13 +19,17 @@ use crate::{Activity, CHECK_INTERVAL};
 /// Searches at most once per period, and only after the set of queues has changed or a tombstone has expired.
 pub(crate) async fn run<H: Host>(context: &Context<H>) {
     let Context { host, settings, archiver, .. } = context;
-    let (mut searched, mut expiry, mut not_before, mut failures) = (None, None, Instant::now(), 0);
+    let mut searched = None;
+    let mut expiry = None;
+    let mut not_before = Instant::now();
+    let mut failures = 0;
     loop {
         sleep(CHECK_INTERVAL).await;
         if host.nodes().iter().filter(|node| node.serves_queues()).map(|node| node.process).min()
             != Some(host.process())
         {
-            (searched, expiry) = (None, None);
+            searched = None;
+            expiry = None;
             archiver.report(Activity::DeletedQueues, None);
             continue;
         }
@@ -40,7 +44,8 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
         }
         let result = search(context, &mut expiry).await;
         if result.is_ok() {
-            (searched, failures) = (topology, 0);
+            searched = topology;
+            failures = 0;
             not_before = Instant::now() + Duration::from_millis(settings.period());
         } else {
             failures += 1;

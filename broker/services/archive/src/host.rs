@@ -137,7 +137,8 @@ impl Host for LocalNode {
     }
 
     fn any_archived_queue(&self) -> Option<QueueId> {
-        let (me, catalog) = (self.membership.process(), self.membership.state());
+        let me = self.membership.process();
+        let catalog = self.membership.state();
         if !catalog.policies().archives() || catalog.led_by(me.node) == 0 {
             return None;
         }

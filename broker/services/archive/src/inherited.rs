@@ -74,14 +74,16 @@ impl<H: Host> Job<H> {
             let queue = self.context.host.describe(self.queue);
             tracing::warn!("the bucket lacks objects of {queue}, so its local log is uploaded again");
         }
-        (self.leadership.is_bucket_checked, self.leadership.is_end_checked) = (true, true);
+        self.leadership.is_bucket_checked = true;
+        self.leadership.is_end_checked = true;
         Ok(progress)
     }
 
     /// Fails if live messages are offloaded to a missing writer. The archive then stays valid for their bucket.
     async fn needs_rewind(&self, runs: &[Run], offloaded: Index) -> Result<bool, Failure> {
         let (Some(last), bucket) = (runs.last(), &self.context.bucket) else { return Ok(false) };
-        let (clusters, mut missing) = (BTreeSet::from_iter(runs.iter().map(|run| run.writer.cluster)), runs.to_vec());
+        let clusters = BTreeSet::from_iter(runs.iter().map(|run| run.writer.cluster));
+        let mut missing = runs.to_vec();
         for cluster in clusters {
             let writers = bucket.writers(cluster, self.queue).await?;
             missing.retain(|run| !writers.contains(&run.writer));

@@ -146,7 +146,8 @@ impl Archiver {
 
     async fn report_missing_bucket(&self, host: impl Host) {
         loop {
-            let (now, queue) = (host.now(), host.any_archived_queue());
+            let now = host.now();
+            let queue = host.any_archived_queue();
             self.state.lock().status.current_at = if queue.is_some() { 0 } else { now };
             let error = |queue| format!("a policy archives {}, but archive.url is not set", host.describe(queue));
             self.report(Activity::Setup, queue.map(error));

@@ -66,7 +66,8 @@ impl<H: Host> Lane<H> {
     /// Records the result of a job. After a failure, returns the milliseconds until the retry.
     fn record(&mut self, (Job { context, queue, .. }, result): &Outcome<H>) -> Option<u64> {
         let Err(failure) = result else {
-            (self.pauses, self.paused_until) = (0, Instant::now());
+            self.pauses = 0;
+            self.paused_until = Instant::now();
             self.clear_failures(*queue);
             return None;
         };
@@ -161,7 +162,8 @@ impl<H: Host> Scheduler<H> {
         // Without a lease, another node may have confirmed messages of the queues that this one seems to lead.
         let limit = if has_lease { self.polled_at } else { status.current_at };
         status.current_at = self.behind.first().map_or(limit, |(time, _)| limit.min(*time));
-        (status.queues, status.unarchived_bytes) = (self.archived_queues, self.unarchived_bytes);
+        status.queues = self.archived_queues;
+        status.unarchived_bytes = self.unarchived_bytes;
     }
 
     fn observe(&mut self, id: QueueId, progress: Option<ArchiveProgress>) {
@@ -191,7 +193,8 @@ impl<H: Host> Scheduler<H> {
         self.update(job.queue, |queue| {
             if queue.tracker.leadership.writer == job.started_by {
                 queue.tracker.leadership = job.leadership;
-                (queue.is_busy, queue.not_before) = (false, queue.not_before.max(not_before));
+                queue.is_busy = false;
+                queue.not_before = queue.not_before.max(not_before);
             }
         });
         let progress = self.context.host.progress(job.queue).await;

@@ -51,8 +51,11 @@ impl<H: Host> Job<H> {
     pub(crate) async fn sweep(&mut self) -> Result<(), Failure> {
         let progress = self.progress().await?;
         let progress = self.check_inherited(progress).await?;
-        let (context, queue) = (&self.context, self.queue);
-        let (bucket, settings, now) = (&context.bucket, context.settings, context.host.now());
+        let context = &self.context;
+        let queue = self.queue;
+        let bucket = &context.bucket;
+        let settings = context.settings;
+        let now = context.host.now();
         let cutoff = context.cutoff(queue);
         let mut archive = progress.archive.unwrap_or_default();
         let writers = bucket.writers(context.cluster, queue).await?;

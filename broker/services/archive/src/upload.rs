@@ -24,7 +24,8 @@ const SPARE_BYTES: u64 = 512 << 10;
 impl<H: Host> Job<H> {
     /// Does the work that is due. Unless `flush` is set, entries that do not fill an object may be left for later.
     pub(crate) async fn upload(&mut self, flush: bool) -> Result<(), Failure> {
-        let (settings, mut now) = (self.context.settings, self.context.host.now());
+        let settings = self.context.settings;
+        let mut now = self.context.host.now();
         let mut progress = self.progress().await?;
         if progress.is_archiving && !progress.has_unarchived_changes && !self.leadership.is_end_checked {
             return self.check_idle(progress).await;
@@ -45,7 +46,8 @@ impl<H: Host> Job<H> {
             self.leadership
                 .viable_checkpoint(&progress)
                 .ok_or(Failure::Unreadable(progress.unarchived.start.before()))?;
-            let ([oldest, newest], goal) = (self.leadership.goals, Goal { time: now, end: progress.unarchived.end });
+            let [oldest, newest] = self.leadership.goals;
+            let goal = Goal { time: now, end: progress.unarchived.end };
             self.leadership.goals = [oldest.or(newest), Some(goal)];
             match self.upload_entries(&progress, flush).await {
                 Err(Failure::Compacted) => self.restart_archive().await?,
@@ -94,7 +96,8 @@ impl<H: Host> Job<H> {
         let (started, mut uploads) = mpsc::channel(2);
         let object_size = self.context.settings.object_size;
         let encode = async move {
-            let (mut entries, mut bytes) = (progress.unarchived.clone(), progress.unarchived_bytes);
+            let mut entries = progress.unarchived.clone();
+            let mut bytes = progress.unarchived_bytes;
             let mut limit = object_size.min(bytes.saturating_mul(2).saturating_add(SPARE_BYTES));
             for nth in 0..MAX_OBJECTS {
                 if entries.is_empty() || nth > 0 && !flush && bytes < object_size {
@@ -107,8 +110,12 @@ impl<H: Host> Job<H> {
                     Err(_) if nth > 0 => break,
                     result => result?,
                 };
-                let (last, change, bucket) = (object.key.last, object.uploaded(), self.context.bucket.clone());
-                (entries.start, bytes, limit) = (last.next(), bytes.saturating_sub(object.bytes), object_size);
+                let last = object.key.last;
+                let change = object.uploaded();
+                let bucket = self.context.bucket.clone();
+                entries.start = last.next();
+                bytes = bytes.saturating_sub(object.bytes);
+                limit = object_size;
                 let upload = tokio::spawn(warren_tasks::inherited(async move {
                     let _memory = memory;
                     bucket.put_entries(object).await
@@ -133,7 +140,8 @@ impl<H: Host> Job<H> {
         let mut index = self.context.host.message_index(self.queue).await;
         let mut lacks_messages = false;
         while builder.next_index() < end && builder.bytes() < limit {
-            let (next, max_bytes) = (builder.next_index(), READ_BYTES.min(limit - builder.bytes()) as usize);
+            let next = builder.next_index();
+            let max_bytes = READ_BYTES.min(limit - builder.bytes()) as usize;
             let entries = self.context.host.entries(self.queue, self.leadership.epoch, next, max_bytes).await;
             lacks_messages |= entries.iter().flatten().any(record::lacks_messages);
             let append = warren_tasks::spawn_blocking(move || {

@@ -121,7 +121,9 @@ impl Backups {
         let name = || request.name.clone();
         if request.name == STATE_STREAM && self.cluster.catalog().supports(Capability::StreamState) {
             // Definitions do not contain it.
-            let (vhost, process, live) = (request.vhost.clone(), self.cluster.process(), self.cluster.live());
+            let vhost = request.vhost.clone();
+            let process = self.cluster.process();
+            let live = self.cluster.live();
             let declared =
                 self.cluster.propose(events::BROKER, Command::DeclareMqttStateStream { vhost, process, live });
             if let Err(ProposalError::Unavailable(_)) = declared.await {

@@ -105,7 +105,8 @@ impl Backups {
 
 /// Finds the queues and their leaders.
 fn select(cluster: &dyn Cluster, scope: &Scope<'_>) -> Result<Selection, BackupError> {
-    let (name, version) = (globals::cluster_name(cluster), cluster.rabbitmq_version());
+    let name = globals::cluster_name(cluster);
+    let version = cluster.rabbitmq_version();
     let catalog = cluster.catalog();
     if let Some(vhost) = scope.vhost {
         catalog.vhost(vhost).map_err(BackupError::UnknownVhost)?;
@@ -268,7 +269,8 @@ fn merge(first: Bytes, sources: Vec<Source>) -> mpsc::Receiver<Bytes> {
 
 /// Forwards a node's records, in chunks that each begin with the record of their queue.
 async fn forward(mut source: Source, to: mpsc::Sender<Bytes>) -> Result<(), ReadError> {
-    let (mut chunk, mut queue) = (BytesMut::new(), Bytes::new());
+    let mut chunk = BytesMut::new();
+    let mut queue = Bytes::new();
     while let Some(record) = source.next().await? {
         match decode(record.clone()) {
             Ok(Record::Note(Note::Over)) => {

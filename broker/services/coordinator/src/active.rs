@@ -68,7 +68,8 @@ impl Active {
         records: Records<'_>,
         id: &str,
     ) -> Result<(), ErrorCode> {
-        let (is_dirty, needs_proof) = (self.group.take_dirty(), std::mem::take(&mut self.needs_proof));
+        let is_dirty = self.group.take_dirty();
+        let needs_proof = std::mem::take(&mut self.needs_proof);
         let is_deleted = std::mem::take(&mut self.is_deleted) && self.group.is_empty();
         let is_current = if let Some(version) = self.version.take_if(|_| is_deleted) {
             records.delete::<Group>(id, version).await?
@@ -140,7 +141,8 @@ impl Coordinator {
     ) -> Result<(), ErrorCode> {
         let records = Records { cluster: &*self.cluster, stream: term.stream };
         if let Some(stored) = records.read::<Group>(id).await? {
-            (active.group, active.version) = (stored.state, Some(stored.version));
+            active.group = stored.state;
+            active.version = Some(stored.version);
             active.group.resume(self.uptime());
         }
         let mut batch = Vec::new();

@@ -86,7 +86,8 @@ impl Coordinator {
 
 /// Runs futures with bounded concurrency, and returns their results in order.
 async fn concurrently<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let (mut futures, mut results) = (futures.into_iter(), Vec::new());
+    let mut futures = futures.into_iter();
+    let mut results = Vec::new();
     while futures.len() > 0 {
         results.extend(futures_util::future::join_all(futures.by_ref().take(MAX_CONCURRENCY)).await);
     }

@@ -84,7 +84,8 @@ impl GroupHandle<'_> {
     /// # Errors
     /// The coordinator stream is unavailable.
     pub async fn fetch_offsets(self, wanted: Option<&BTreeSet<QueueId>>) -> Result<Offsets, ErrorCode> {
-        let (index, mut offsets) = (&self.coordinator.index, Offsets::new());
+        let index = &self.coordinator.index;
+        let mut offsets = Offsets::new();
         let is_wanted = |stream: &QueueId| wanted.is_none_or(|wanted| wanted.contains(stream));
         let mut gaps = index.gaps(self.vhost).await?;
         gaps.retain(is_wanted);
@@ -226,7 +227,9 @@ impl GroupHandle<'_> {
             check().await?;
             let swaps = remaining.iter().zip(found).map(|(step, found)| self.swap(*step, found));
             let swapped = concurrently(swaps.collect()).await;
-            let (since, mut streams, mut copies) = (Instant::now(), Vec::new(), Vec::new());
+            let since = Instant::now();
+            let mut streams = Vec::new();
+            let mut copies = Vec::new();
             for (step, swapped) in std::mem::take(&mut remaining).into_iter().zip(swapped) {
                 match swapped {
                     Ok(Swapped::Conflict) => remaining.push(step),

@@ -91,7 +91,8 @@ impl Coordinator {
 
     async fn sweep_records(&self, vhost: &str, term: Term) {
         let records = Records { cluster: &*self.cluster, stream: term.stream };
-        let (mut groups, mut transactions) = (Summaries::new(), Summaries::new());
+        let mut groups = Summaries::new();
+        let mut transactions = Summaries::new();
         loop {
             let results = tokio::join!(
                 self.sweep_groups(vhost, records, &mut groups),
@@ -143,7 +144,8 @@ impl Coordinator {
             all.get(id).is_some_and(|it| it.state.as_ref().is_none_or(|state| state.groups.contains(group)))
         });
         let now = self.cluster.now();
-        let (mut unsettled, mut expired) = (Vec::new(), Vec::new());
+        let mut unsettled = Vec::new();
+        let mut expired = Vec::new();
         for (id, Stored { state, version, time }) in all.iter() {
             let Some(Progress { phase, deadline, .. }) = *state else { continue };
             match phase {

@@ -66,7 +66,9 @@ pub fn export(catalog: &State, configured_name: &str, version: &str, only: Optio
     all["parameters"] = filtered(parameters::all(catalog)).into();
     all["policies"] = filtered(policies::rows(catalog, false)).into();
     let vhosts = || catalog.vhosts().filter(|(name, _)| only.is_none_or(|only| only == *name));
-    let (mut queues, mut exchanges, mut bindings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut queues = Vec::new();
+    let mut exchanges = Vec::new();
+    let mut bindings = Vec::new();
     for (vhost, known) in vhosts() {
         let has_default_type = Metadata::of(catalog, vhost).default_queue_type.is_some();
         for queue in known.queues.values().filter_map(|id| catalog.queue(*id)).filter(|queue| queue.exclusive.is_none())

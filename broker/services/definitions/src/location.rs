@@ -105,7 +105,8 @@ impl Reader<'_> {
                 _ => column += 1,
             }
         }
-        (self.counted, self.position) = (self.at, (line, column));
+        self.counted = self.at;
+        self.position = (line, column);
         self.position
     }
 

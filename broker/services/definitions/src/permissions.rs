@@ -36,7 +36,9 @@ pub fn read(body: &Body) -> Result<Permissions, InputError> {
 }
 
 fn row(vhost: &str, user: &str, granted: &Permissions) -> Value {
-    let (configure, write, read) = (granted.configure.source(), granted.write.source(), granted.read.source());
+    let configure = granted.configure.source();
+    let write = granted.write.source();
+    let read = granted.read.source();
     json!({"user": user, "vhost": vhost, "configure": configure, "write": write, "read": read})
 }
 

@@ -359,7 +359,8 @@ pub enum ChangeError {
 /// The policy has a denied key or an unsupported setting, or the catalog does not accept the change.
 pub async fn set(cluster: &dyn CatalogAccess, by: &str, wanted: Wanted) -> Result<bool, ChangeError> {
     let is_new = {
-        let (catalog, policy) = (cluster.catalog(), &wanted.policy);
+        let catalog = cluster.catalog();
+        let policy = &wanted.policy;
         if wanted.is_in_effect(&catalog) {
             return Ok(false);
         }

@@ -140,7 +140,8 @@ async fn policies_of_a_file_are_restored_unchanged_in_a_new_cluster() {
             { name = "plain", pattern = "^c", definition = { max-length = 5 } },
         ]"#;
     let policies = warren_policy_file::parse(std::path::Path::new("p.toml"), file.to_owned()).unwrap().policies;
-    let (old, new) = (FakeCluster::new(), FakeCluster::new());
+    let old = FakeCluster::new();
+    let new = FakeCluster::new();
     let policies: Vec<_> = policies.into_iter().map(|policy| policy.for_version(old.catalog().version())).collect();
     old.agree(&Command::ApplyPolicies { revision: 1, policies: policies.clone() });
     let mut saved = export(&old.catalog(), "fake", "3.13.7", None);

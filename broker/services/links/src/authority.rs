@@ -90,7 +90,8 @@ pub(super) fn check(plan: &LinkPlan, catalog: &State, owner: &Principal) -> Resu
             }
         }
     }
-    let (overrides, additions) = (&plan.marks.properties.0, &plan.marks.additions);
+    let overrides = &plan.marks.properties.0;
+    let additions = &plan.marks.additions;
     for access in local_ends(&plan.target.uris, catalog, owner)? {
         match &plan.target.to {
             To::Queue(queue) => {

@@ -47,7 +47,8 @@ impl Binder<'_> {
     /// Follows the subscription until the future is dropped.
     pub(super) async fn run(mut self) -> Infallible {
         // Only the first attempt declares a permanent exchange at the upstream, so that a deletion there is not undone.
-        let (mut may_declare, mut last_error) = (true, None);
+        let mut may_declare = true;
+        let mut last_error = None;
         loop {
             let Err(error) = self.attempt(&mut may_declare).await;
             let error = format!("source: cannot bind the link's queue: {error}");
@@ -73,7 +74,9 @@ impl Binder<'_> {
         let has_second =
             self.from.naming != Naming::Former && endpoints::has_exchange(&mut client, second.name(self.from)).await?;
         let mut session = Session { client, from: self.from, filters, unanswered: 0 };
-        let (mut bound, mut checked, mut next) = (None::<(Option<TapKind>, Arc<Subscription>)>, Instant::now(), 0);
+        let mut bound = None::<(Option<TapKind>, Arc<Subscription>)>;
+        let mut checked = Instant::now();
+        let mut next = 0;
         loop {
             let wanted = Arc::clone(&self.wanted.borrow_and_update());
             let tap = wanted.tap.filter(|_| has_taps);
@@ -93,8 +96,8 @@ impl Binder<'_> {
                     session.bind(*inlet, wanted.bindings.iter().skip(next).take(BATCH)).await?;
                 }
                 session.await_answers().await?;
-                (checked, next) =
-                    (Instant::now(), Some(next + BATCH).filter(|at| *at < wanted.bindings.len()).unwrap_or(0));
+                checked = Instant::now();
+                next = Some(next + BATCH).filter(|at| *at < wanted.bindings.len()).unwrap_or(0);
             }
             let competes = wanted.picks_one_binding && tap.is_none();
             self.state.bound(if competes { Binding::Partial(COMPETES) } else { Binding::Complete });
@@ -194,17 +197,21 @@ impl Session<'_> {
     async fn update(&mut self, inlet: Inlet, known: &Subscription, wanted: &Subscription) -> Result<(), ClientError> {
         self.bind(inlet, wanted.bindings.iter().filter(|(key, _)| !known.bindings.contains_key(key))).await?;
         let removed = known.bindings.iter().filter(|(key, _)| !wanted.bindings.contains_key(key));
-        let (name, (source, buffer)) = (inlet.name(self.from), self.ends());
+        let name = inlet.name(self.from);
+        let (source, buffer) = self.ends();
         for ((key, _), arguments) in removed {
-            let (routing_key, arguments) = (ShortStr::truncated(key), arguments.clone());
+            let routing_key = ShortStr::truncated(key);
+            let arguments = arguments.clone();
             match inlet.tap {
                 Some(TapKind::Fanout) => {}
                 Some(_) => {
-                    let (queue, exchange) = (buffer.clone(), name.clone());
+                    let queue = buffer.clone();
+                    let exchange = name.clone();
                     self.send(&queue::Unbind { queue, exchange, routing_key, arguments, ..Default::default() }).await?;
                 }
                 None => {
-                    let (destination, source) = (name.clone(), source.clone());
+                    let destination = name.clone();
+                    let source = source.clone();
                     self.send(&exchange::Unbind { destination, source, routing_key, arguments, ..Default::default() })
                         .await?;
                 }
@@ -215,7 +222,8 @@ impl Session<'_> {
 
     /// Declares an inlet and adds these bindings. Repeating it changes nothing.
     async fn bind(&mut self, inlet: Inlet, bindings: impl Iterator<Item = Bound<'_>>) -> Result<(), ClientError> {
-        let (name, (source, buffer)) = (inlet.name(self.from), self.ends());
+        let name = inlet.name(self.from);
+        let (source, buffer) = self.ends();
         let declare = inlet.filtering_declaration(self.from).filter(|_| self.filters);
         let declare = declare.unwrap_or_else(|| inlet.declaration(self.from));
         self.send(&declare).await?;
@@ -231,7 +239,8 @@ impl Session<'_> {
                 Some(TapKind::Fanout) => {}
                 Some(_) => self.send(&queue::Bind { routing_key, arguments, ..to_buffer.clone() }).await?,
                 None => {
-                    let (destination, source) = (name.clone(), source.clone());
+                    let destination = name.clone();
+                    let source = source.clone();
                     self.send(&exchange::Bind { destination, source, routing_key, arguments, ..Default::default() })
                         .await?;
                 }

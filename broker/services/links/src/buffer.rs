@@ -105,8 +105,8 @@ async fn inspect(client: &mut Client, from: &Federated) -> Result<Found, ClientE
     let Some(Method::QueueDeclareOk(queue)) = try_call(client, &passive, NOT_FOUND).await? else {
         return Ok(Found::Nothing);
     };
-    let (has_taps, as_former) =
-        (supports_links(client.server_properties()), Federated { naming: Naming::Former, ..from.clone() });
+    let has_taps = supports_links(client.server_properties());
+    let as_former = Federated { naming: Naming::Former, ..from.clone() };
     for inlet in Inlet::all().into_iter().filter(|inlet| has_taps || inlet.tap.is_none()) {
         if has_exchange(client, inlet.name(from)).await? {
             let is_former = try_call(client, &inlet.declaration(&as_former), INEQUIVALENT).await?.is_some();

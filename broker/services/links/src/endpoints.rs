@@ -91,7 +91,8 @@ pub(super) async fn ensure_exchange(
     let mut client = connector.connect(uri, name).await?;
     let exchange = ShortStr::truncated(&from.exchange);
     if !has_exchange(&mut client, exchange.clone()).await? {
-        let (kind, arguments) = (ShortStr::truncated(&from.kind), from.arguments.clone());
+        let kind = ShortStr::truncated(&from.kind);
+        let arguments = from.arguments.clone();
         let Flags { durable, auto_delete } = from.flags;
         let declare = exchange::Declare { exchange, kind, durable, auto_delete, arguments, ..Default::default() };
         client.call(CHANNEL, &declare).await?;
@@ -133,7 +134,8 @@ async fn ensure(
         (Err(ClientError::Closed { code: NOT_FOUND, .. }), Some(arguments)) => {
             // The refusal closed the channel, and a client has only one.
             let mut client = connector.connect(uri, name).await?;
-            let (Flags { durable, auto_delete }, arguments) = (plan.flags, arguments.clone());
+            let Flags { durable, auto_delete } = plan.flags;
+            let arguments = arguments.clone();
             let active = queue::Declare { queue, durable, auto_delete, arguments, ..Default::default() };
             let declared = declare(&mut client, &active).await?;
             Ok((client, declared))

@@ -224,7 +224,8 @@ pub(super) fn exchange_link(
     // As in RabbitMQ, the link binds to the upstream's exchange, unless a binding cannot express what it needs.
     let tap = (found.picks_one_binding() || found.history().is_some()).then_some(TapKind::Fanout);
     let subscription = Subscription::of(here, (exchange, found), max_hops, tap);
-    let (kind, arguments) = (found.kind.name().to_owned(), to_wire(&found.arguments));
+    let kind = found.kind.name().to_owned();
+    let arguments = to_wire(&found.arguments);
     let hop_filter = Some(fields(vec![
         ("x-max-hops", Value::I64(max_hops.into())),
         ("x-downstream-name", Value::text(here.cluster.to_owned())),

@@ -191,7 +191,8 @@ impl Flow {
         while let Some(Published { delivery, is_retry, was_refused, answer: Some(taken) }) =
             self.published.pop_front_if(|published| published.answer.is_some())
         {
-            let (number, tag) = (self.first, delivery.tag);
+            let number = self.first;
+            let tag = delivery.tag;
             self.first += 1;
             if !taken {
                 self.late.insert(tag);
@@ -254,7 +255,8 @@ mod tests {
 
     #[test]
     fn acknowledgements_stop_at_the_first_unconfirmed_message() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         assert_eq!(publish(&mut flow, 11..=14, now), [11, 12, 13, 14]);
         flow.answered(2..=2, true);
         assert_eq!(flow.settle(now), Settled::default());
@@ -267,7 +269,8 @@ mod tests {
 
     #[test]
     fn refused_messages_are_retried_before_later_ones() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         publish(&mut flow, 1..=3, now);
         flow.answered(1..=1, true);
         flow.answered(0..=3, false);
@@ -290,7 +293,8 @@ mod tests {
 
     #[test]
     fn each_refused_message_is_counted_once() {
-        let (mut flow, mut now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let mut now = Instant::now();
         publish(&mut flow, [1], now);
         flow.answered(1..=1, false);
         let mut refused = flow.settle(now).refused;
@@ -308,21 +312,26 @@ mod tests {
     /// A full target is probed with one message per second. Once it has capacity, the backlog follows without delay.
     #[test]
     fn retries_back_off_while_the_target_is_full_and_ramp_up_afterwards() {
-        let (mut flow, begin) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let begin = Instant::now();
         publish(&mut flow, 1..=1000, begin);
         flow.answered(0..=1000, false);
         flow.settle(begin);
-        let (mut now, mut number, mut tries) = (begin, 1000, 0);
+        let mut now = begin;
+        let mut number = 1000;
+        let mut tries = 0;
         while now < begin + Duration::from_secs(60) {
             now = flow.wake().unwrap();
             let published = publish(&mut flow, [], now).len() as u64;
             assert_eq!(published, 1, "a blocked route is probed with one message");
-            (number, tries) = (number + 1, tries + 1);
+            number = number + 1;
+            tries = tries + 1;
             flow.answered(number..=number, false);
             flow.settle(now);
         }
         assert!((60..70).contains(&tries), "{tries} tries in a minute");
-        let (emptied, mut round_trips) = (flow.wake().unwrap(), 0);
+        let emptied = flow.wake().unwrap();
+        let mut round_trips = 0;
         assert!(emptied <= now + Duration::from_secs(1));
         while !flow.is_empty() {
             number += publish(&mut flow, [], emptied).len() as u64;
@@ -335,7 +344,8 @@ mod tests {
 
     #[test]
     fn many_rejected_messages_block_no_other_and_take_bounded_memory() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         for tag in 1..=150 {
             assert_eq!(publish(&mut flow, [tag], now), [tag]);
             flow.isolate(now);
@@ -356,7 +366,8 @@ mod tests {
 
     #[test]
     fn a_message_that_closes_the_target_is_parked_and_the_others_pass() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         assert_eq!(publish(&mut flow, 1..=3, now), [1, 2, 3]);
         flow.isolate(now);
         assert_eq!(publish(&mut flow, [4, 5], now), [1]);
@@ -379,7 +390,8 @@ mod tests {
 
     #[test]
     fn the_position_in_a_stream_stays_before_a_message_that_was_released() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         for (tag, key) in [(1, "open"), (2, "shut"), (3, "open")] {
             flow.take(Delivery { offset: Some(tag), ..delivery(tag, key) });
         }
@@ -394,7 +406,8 @@ mod tests {
 
     #[test]
     fn a_blocked_route_does_not_delay_another() {
-        let (mut flow, now) = (Flow::new(), Instant::now());
+        let mut flow = Flow::new();
+        let now = Instant::now();
         flow.take(delivery(1, "shut"));
         flow.take(delivery(2, "open"));
         while flow.next(now).is_some() {}
@@ -416,9 +429,13 @@ mod tests {
         fn each_message_arrives_and_is_settled_once(
             steps in prop::collection::vec((0_u64..6, 0_usize..9, any::<bool>(), any::<bool>()), 0..200),
         ) {
-            let (mut flow, mut now) = (Flow::new(), Instant::now());
-            let (mut last, mut first_number, mut on_the_way) = (0, 1, VecDeque::new());
-            let (mut taken, mut forgotten) = (BTreeSet::new(), BTreeSet::new());
+            let mut flow = Flow::new();
+            let mut now = Instant::now();
+            let mut last = 0;
+            let mut first_number = 1;
+            let mut on_the_way = VecDeque::new();
+            let mut taken = BTreeSet::new();
+            let mut forgotten = BTreeSet::new();
             let finish = std::iter::repeat_n((0, 9, true, true), 4000);
             for (more, answers, accepts, multiple) in steps.into_iter().chain(finish) {
                 for _ in 0..more {

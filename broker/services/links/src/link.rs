@@ -85,7 +85,8 @@ impl Link<'_> {
     async fn run_with_reconnects(&self) -> Ended {
         let key = &self.plan.key;
         let first_delay = self.plan.reconnect.unwrap_or_default();
-        let (mut delays, mut failures) = (backoff::delays(first_delay), 0_u32);
+        let mut delays = backoff::delays(first_delay);
+        let mut failures = 0_u32;
         let mut attempts = Attempts::default();
         // Only the links between sites' exchanges keep the order.
         let order = if self.plan.key.kind == Kind::Site { ORDER_RETRIES } else { 0 };
@@ -118,7 +119,8 @@ impl Link<'_> {
                 bookmark.source_failed();
             }
             if self.state.total() > before {
-                (delays, failures) = (backoff::delays(first_delay), 0);
+                delays = backoff::delays(first_delay);
+                failures = 0;
             }
             self.state.failed(error.to_string());
             // A one-off transfer does not retry refusals indefinitely.
@@ -170,7 +172,8 @@ impl Link<'_> {
         if begin.is_some() && plan.extent == Extent::QueueLength {
             let marks = plan.confined_marks();
             let plan = plan.to_mut();
-            (plan.extent, plan.marks) = (Extent::ToEnd, marks);
+            plan.extent = Extent::ToEnd;
+            plan.marks = marks;
         }
         Link { plan: &plan, ..*self }.connect_and_forward(attempts, in_order, begin).await
     }
@@ -193,13 +196,15 @@ impl Link<'_> {
             opened = opened => opened?,
             () = self.stop.cancelled() => return Ok(Ended::Stopped),
         };
-        let (from, to) = (source.connection().socket().uri(), target.connection().socket().uri());
+        let from = source.connection().socket().uri();
+        let to = target.connection().socket().uri();
         info!(link = %self.plan.key, source = %from, target = %to, "link running");
         let run = Run::start(self, (source, target), last.flatten(), in_order, attempts.target);
         let (From::Federated(from), Some(wanted)) = (&self.plan.source.from, self.subscription.cloned()) else {
             return run.complete().await;
         };
-        let (uri, name) = (&source_uri(self.plan, attempts.source)?, self.plan.key.to_string());
+        let uri = &source_uri(self.plan, attempts.source)?;
+        let name = self.plan.key.to_string();
         self.state.found_buffer(&from.queue.name);
         self.state.bound(Binding::Pending);
         tokio::select! {

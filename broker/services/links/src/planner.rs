@@ -70,7 +70,9 @@ impl Planner {
             for error in found.errors.difference(&self.logged) {
                 warn!("{error}");
             }
-            (self.plans, self.unplanned, self.logged) = (found.plans, found.unplanned, found.errors);
+            self.plans = found.plans;
+            self.unplanned = found.unplanned;
+            self.logged = found.errors;
         }
         // Permissions have no revision, so they are checked at every pass.
         self.reviewer.review(&mut self.plans, catalog);
@@ -130,7 +132,8 @@ fn shovels(cluster: &str, catalog: &State, found: &mut Found) {
 
 /// The command that removes a shovel's parameter; `None` if the parameter no longer gives this plan.
 pub(super) fn removal(plan: &LinkPlan, cluster: &str, catalog: &State) -> Option<Command> {
-    let (vhost, name) = (plan.key.vhost.clone(), plan.key.name.clone());
+    let vhost = plan.key.vhost.clone();
+    let name = plan.key.name.clone();
     let key = ParameterKey { component: shovel::COMPONENT.to_owned(), vhost, name };
     let current = parameters::shovel_plan(cluster, &key, &Owned::parse(catalog.parameters().get(&key)?).value).ok()?;
     let is_same = LinkPlan { authority: plan.authority.clone(), ..current } == *plan;
@@ -146,7 +149,8 @@ pub(super) fn has_shovel(catalog: &State, vhost: &str, name: &str) -> bool {
 
 /// The links that policies define for queues and exchanges.
 fn of_policies(Cluster { name: cluster, mqtt_exchange }: &Cluster, catalog: &State, found: &mut Found) {
-    let (policies, cluster) = (catalog.policies(), cluster.as_str());
+    let policies = catalog.policies();
+    let cluster = cluster.as_str();
     for (id, queue) in catalog.whole_queues() {
         let Some(link) = policies.queue_link(queue) else { continue };
         let here = LocalSite { cluster, vhost: &queue.vhost };
@@ -239,7 +243,8 @@ mod tests {
         let policy = Policy::try_from(serde_json::from_value::<PolicySource>(source).unwrap()).unwrap();
         let key = || ParameterKey { component: "federation-upstream".into(), vhost: "/".into(), name: "far".into() };
         let set = |value: &str| Command::SetParameter { key: key(), value: value.to_owned() };
-        let (mut state, mut planner) = (State::default(), Planner::new(Cluster::default(), None));
+        let mut state = State::default();
+        let mut planner = Planner::new(Cluster::default(), None);
         let policies = Command::ApplyPolicies { revision: 1, policies: vec![policy] };
         for command in [Command::PutVhost { name: "/".into() }, policies, set(r#"{"uri": "amqp://far"}"#)] {
             state.apply(&command).0.unwrap();

@@ -80,7 +80,8 @@ impl Bookmark {
         }
         let start = plan.source.consumer.get(STREAM_OFFSET);
         let start = start.and_then(|it| it.as_str().map(str::to_owned).or_else(|| Some(it.as_i64()?.to_string())));
-        let (vhost, name) = (plan.key.vhost.clone(), plan.key.name.clone());
+        let vhost = plan.key.vhost.clone();
+        let name = plan.key.name.clone();
         Some(Self {
             membership: membership.clone(),
             key: ParameterKey { component: SHOVEL_POSITION.to_owned(), vhost, name },

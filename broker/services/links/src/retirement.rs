@@ -85,7 +85,8 @@ async fn try_to_retire(
     }
     binder::unbind_all(client, from).await.map_err(LinkError::source)?;
     let delete = |is_conditional: bool| {
-        let (queue, uri) = (ShortStr::truncated(&from.queue.name), &uri);
+        let queue = ShortStr::truncated(&from.queue.name);
+        let uri = &uri;
         async move {
             let mut client = connector.connect(uri, &plan.key.to_string()).await?;
             let delete =
@@ -138,7 +139,8 @@ async fn has_upstream(
 
 async fn drain(plan: &LinkPlan, source: SourcePlan, extent: Extent, connector: &Connector) -> Result<(), LinkError> {
     let plan = LinkPlan { source, extent, marks: plan.confined_marks(), ..plan.clone() };
-    let (state, stop) = (LinkState::default(), CancellationToken::new());
+    let state = LinkState::default();
+    let stop = CancellationToken::new();
     match link::run(&plan, connector, &state, &stop).await {
         Ended::Done => Ok(()),
         Ended::Stopped | Ended::Failed => Err(LinkError::Undelivered(state.trouble().unwrap_or_default())),

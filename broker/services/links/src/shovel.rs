@@ -207,7 +207,8 @@ pub(super) fn plan(
     definition: Definition,
 ) -> Result<LinkPlan, PlanError> {
     let given = definition;
-    let (source, target) = (given.source()?, given.target()?);
+    let source = given.source()?;
+    let target = given.target()?;
     let ack = match given.ack_mode.as_deref() {
         None | Some("on-confirm") => AckMode::OnConfirm,
         Some("on-publish") => AckMode::OnPublish,

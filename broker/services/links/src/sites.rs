@@ -172,7 +172,8 @@ impl FarEnd {
     /// Checks that this site answers at the URI, before anything is declared there.
     pub(super) async fn check(&self, connector: &Connector, uri: &Uri, plan: &LinkPlan) -> Result<(), LinkError> {
         let client = connector.connect(uri, &plan.key.to_string()).await.map_err(LinkError::source)?;
-        let (is_warren, named) = (is_warren(client.server_properties()), self.check_name(&client));
+        let is_warren = is_warren(client.server_properties());
+        let named = self.check_name(&client);
         client.close().await.map_err(LinkError::source)?;
         named?;
         // Other brokers do not reserve messages for a site.
@@ -212,7 +213,9 @@ mod tests {
 
     #[test]
     fn a_site_link_requests_origins_and_drops_indirect_messages() {
-        let (catalog, sites, here) = (catalog(), sites(), LocalSite { cluster: "a", vhost: "/" });
+        let catalog = catalog();
+        let sites = sites();
+        let here = LocalSite { cluster: "a", vhost: "/" };
         let plan = exchange_link(here, &catalog, ("amq.topic", false), &sites, &sites.sites[0]).unwrap();
         assert_eq!(plan.source.consumer.get(origin::HEADER), Some(Value::from(true)));
         let From::Federated(Federated { queue, .. }) = &plan.source.from else { panic!("not federated") };

@@ -149,7 +149,8 @@ impl LinkState {
                 status.rate = 0.0;
                 status.measured = (Instant::now(), self.total());
             }
-            (status.condition, status.since) = (condition, SystemTime::now());
+            status.condition = condition;
+            status.since = SystemTime::now();
         }
     }
 

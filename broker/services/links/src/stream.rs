@@ -172,7 +172,8 @@ async fn resolve(
     loop {
         if let Some(last) = read(tail).await?.last() {
             let Some(position) = last.position() else { return Ok(None) };
-            (end, changed) = (Some(position), Instant::now());
+            end = Some(position);
+            changed = Instant::now();
         }
         if let Some(first) = read(reader).await?.first() {
             return Ok(first.offset.map(|next| Position { next, checksum: None }));
@@ -199,7 +200,8 @@ pub(super) async fn last_offset(
     let mut source = open_source(plan, connector, attempt, Some("last".into())).await?;
     let is_empty = source.ready() == Some(0);
     source.consume(None);
-    let (mut last, by) = (None, Instant::now() + TAIL_TIMEOUT);
+    let mut last = None;
+    let by = Instant::now() + TAIL_TIMEOUT;
     while Instant::now() < by {
         // A stream that was just written to may still report a length of 0.
         let limit = if last.is_some() || is_empty { TAIL_IDLE_TIMEOUT } else { TAIL_TIMEOUT };

@@ -128,8 +128,11 @@ pub async fn supervise(
     stop: CancellationToken,
 ) {
     let mut planner = Planner::new(cluster.clone(), backends);
-    let (mut applied, mut live, lease) = (membership.applied(), membership.live(), membership.lease());
-    let (me, mut retiring) = (membership.process(), Vec::new());
+    let mut applied = membership.applied();
+    let mut live = membership.live();
+    let lease = membership.lease();
+    let me = membership.process();
+    let mut retiring = Vec::new();
     loop {
         let mut here = BTreeMap::new();
         // Without a lease the catalog may be stale, and other nodes may already run our links.
@@ -185,10 +188,13 @@ fn start(
     shards: Shards,
 ) -> Running {
     let connector = connector.acting_as(plan.authority.principal());
-    let (state, stop) = (Arc::new(LinkState::default()), CancellationToken::new());
+    let state = Arc::new(LinkState::default());
+    let stop = CancellationToken::new();
     let (subscription, wanted) = watch::channel(Arc::new(subscription));
     let task = {
-        let (plan, state, stop) = (Arc::clone(&plan), Arc::clone(&state), stop.clone());
+        let plan = Arc::clone(&plan);
+        let state = Arc::clone(&state);
+        let stop = stop.clone();
         warren_tasks::spawn("link", async move {
             let demand = Consumers { plan: &plan, membership: &membership, shards };
             let moves = matches!(plan.key.kind, Kind::QueueFederation | Kind::SiteQueue);
@@ -288,7 +294,8 @@ mod tests {
 
     fn hanging(plan: Arc<LinkPlan>, subscription: Subscription) -> Running {
         let subscription = watch::Sender::new(Arc::new(subscription));
-        let (state, stop) = (Arc::default(), CancellationToken::new());
+        let state = Arc::default();
+        let stop = CancellationToken::new();
         Running { plan, subscription, state, stop, task: tokio::spawn(std::future::pending()) }
     }
 

@@ -39,7 +39,8 @@ pub(super) struct Amqp091Target {
 
 impl Amqp091Target {
     pub(super) async fn open(plan: &LinkPlan, connector: &Connector, uri: &Uri) -> Result<Self, LinkError> {
-        let (name, to) = (plan.key.to_string(), &plan.target.to);
+        let name = plan.key.to_string();
+        let to = &plan.target.to;
         let stores =
             Some(plan.key.kind).filter(|kind| matches!(kind, Kind::Site | Kind::SiteQueue | Kind::QueueFederation));
         let connector = if stores.is_some() { connector.bringing_origins() } else { connector.clone() };

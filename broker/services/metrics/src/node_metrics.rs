@@ -158,7 +158,8 @@ mod tests {
         let copy = QueueStatus { leading: false, ..led.clone() };
         let counters = Counters { acked: 5, connections: 6, queues_deleted: 7, ..Counters::default() };
         let mut stats = NodeStats { connections: 8, counters, ..NodeStats::default() };
-        (stats.commits.commits, stats.commits.total) = (9, 10);
+        stats.commits.commits = 9;
+        stats.commits.total = 10;
         let stream = QueueStatus { ready: 20, unacked: 0, ..status(QueueId(2)) };
         let deleted = QueueStatus { queue: QueueId(3), ..stream.clone() };
         let values = measure(&stats, &[led, copy, stream, deleted], |id| (id.0 < 3).then_some(id.0 == 2));

@@ -148,10 +148,12 @@ impl Sampler {
         previous: Option<Instant>,
     ) -> (Instant, NodeSample) {
         let mut statuses = queues.statuses().await;
-        let (at, read) = (now(), Instant::now());
+        let at = now();
+        let read = Instant::now();
         let values = node_metrics::measure(&cluster.stats(), &statuses, |id| node_metrics::is_stream(cluster, id));
         let exchanges = {
-            let (stats, catalog) = (cluster.exchange_stats(), cluster.catalog());
+            let stats = cluster.exchange_stats();
+            let catalog = cluster.catalog();
             stats.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
         };
         self.observe(cluster, &statuses, read);
@@ -170,15 +172,18 @@ impl Sampler {
         let led: Vec<_> = led.map(|status| (status, type_of(cluster, status.queue))).collect();
         let mut readings = self.readings.lock();
         let seconds = readings.at.map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-        let (mut queues, sites_before) = (BTreeMap::new(), std::mem::take(&mut readings.sites));
+        let mut queues = BTreeMap::new();
+        let sites_before = std::mem::take(&mut readings.sites);
         for (status, kind) in led {
             let totals = counters(&status.totals);
             let lengths = [status.ready, status.unacked];
             let before = readings.queues.get(&status.queue).copied();
-            let (inherited, last) = (counters(&status.inherited), before.unwrap_or_default().totals);
+            let inherited = counters(&status.inherited);
+            let last = before.unwrap_or_default().totals;
             let fresh: [u64; COUNTERS] = std::array::from_fn(|nth| increase(totals[nth], last[nth], inherited[nth]));
             let rate = |change: f64| if before.is_some() && seconds > 0.0 { change / seconds } else { 0.0 };
-            let (is_first, before) = (before.is_none(), before.unwrap_or_default());
+            let is_first = before.is_none();
+            let before = before.unwrap_or_default();
             let exits = status.totals.exits;
             let fresh_exits = |exit: Exit| increase(exits[exit], before.exits[exit], status.inherited.exits[exit]);
             for (exit, _) in exits.taken() {
@@ -194,7 +199,8 @@ impl Sampler {
             let rates = fresh.map(|count| rate(count as f64));
             let growth: [f64; 2] = std::array::from_fn(|nth| rate(lengths[nth] as f64 - before.lengths[nth] as f64));
             let [_, delivered, settled, _, got, got_nothing, redelivered, acked] = fresh;
-            let (polled, sum) = (got + got_nothing, growth[0] + growth[1]);
+            let polled = got + got_nothing;
+            let sum = growth[0] + growth[1];
             let activity = Activity { seconds, delivered, settled, acked, redelivered, polled, dropped, growth: sum };
             let progress = before.progress.after(&status.backlog, (!is_first).then_some(activity));
             queues.insert(status.queue, Reading { totals, rates, exits, lengths, growth, progress });
@@ -283,7 +289,8 @@ impl Sampler {
         readings.metrics = NodeMetrics { rates: rates.collect(), values: metrics.to_vec() };
         let before = std::mem::take(&mut readings.exchanges);
         let compared = exchanges.into_iter().map(|(vhost, name, published, routed)| {
-            let (key, now) = ((vhost, name), [published, routed]);
+            let key = (vhost, name);
+            let now = [published, routed];
             // Counters start at zero, so the whole value of a new one is growth.
             let was = before.get(&key).map_or([0; 2], |(was, _)| *was);
             let rates = std::array::from_fn(|nth| rate(now[nth], was[nth]).max(0.0));
@@ -327,7 +334,8 @@ impl Sampler {
         let Reading { totals, rates, .. } = self.reading(queue);
         let of = |nth: usize| Count { count: totals[nth], rate: rates[nth] };
         let given = of(1);
-        let (no_ack, got) = (of(3), of(4));
+        let no_ack = of(3);
+        let got = of(4);
         QueueStats {
             published: of(0),
             // Deliveries to consumers that acknowledge are what remains.
@@ -365,7 +373,8 @@ impl Sampler {
 
     /// The samples of processes that are not live any more.
     pub fn samples_of_others(&self, span: Span, live: &[Process]) -> Vec<(Process, Samples)> {
-        let (readings, now) = (self.readings.lock(), now());
+        let readings = self.readings.lock();
+        let now = now();
         let ended = readings.others.iter().filter(|(process, _)| !live.contains(process));
         ended
             .map(|(process, series)| (*process, series.over(span, now)))
@@ -412,7 +421,8 @@ mod tests {
 
     #[test]
     fn rates_are_per_second_and_totals_never_fall() {
-        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let sampler = Sampler::default();
+        let cluster = FakeCluster::new();
         let start = Instant::now();
         let take_reading = |seconds: u64, (published, delivered, settled): (u64, u64, u64)| {
             let totals = Totals { published, delivered, settled, got: delivered / 5, ..Totals::default() };
@@ -450,7 +460,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_queue_that_was_not_led_at_the_last_reading_is_awaited() {
-        let (sampler, led) = (Sampler::default(), [QueueId(1)]);
+        let sampler = Sampler::default();
+        let led = [QueueId(1)];
         for last in [vec![], vec![QueueStatus { leading: false, ..status(led[0]) }]] {
             *sampler.last.lock() = Some(Arc::new(last));
             let slow = async {
@@ -464,7 +475,8 @@ mod tests {
 
     #[test]
     fn only_active_queues_have_samples() {
-        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let sampler = Sampler::default();
+        let cluster = FakeCluster::new();
         let start = Instant::now();
         let at = now();
         for (seconds, published) in [(0, 1), (5, 2)] {
@@ -481,7 +493,8 @@ mod tests {
 
     #[test]
     fn a_mirror_keeps_its_samples_when_it_takes_over() {
-        let (sampler, at) = (Sampler::default(), now());
+        let sampler = Sampler::default();
+        let at = now();
         let totals = Totals { published: 3, ..Totals::default() };
         for (leading, at) in [(false, at - 5), (true, at)] {
             sampler.sample(&[QueueStatus { leading, totals, ..status(QueueId(1)) }], &[], at);
@@ -491,7 +504,8 @@ mod tests {
 
     #[test]
     fn a_process_is_remembered_after_its_end() {
-        let (sampler, at) = (Sampler::default(), now());
+        let sampler = Sampler::default();
+        let at = now();
         let process = |boot| Process { boot: Boot(boot), ..warren_service::testing::process() };
         for (boot, at) in [(1, at - 10), (1, at - 5), (1, at - 5), (2, at)] {
             sampler.remember(process(boot), at, &[boot]);
@@ -528,7 +542,8 @@ mod tests {
 
     #[test]
     fn the_longest_idle_queue_is_evicted_first() {
-        let (sampler, cluster) = (Sampler::default(), FakeCluster::new());
+        let sampler = Sampler::default();
+        let cluster = FakeCluster::new();
         let mut statuses: Vec<QueueStatus> =
             (0..=MAX_SAMPLED_QUEUES as u64).map(|queue| status(QueueId(queue))).collect();
         // All are busy but the last one; then the first one falls idle, too; then only the last is busy.
@@ -549,7 +564,9 @@ mod tests {
 
     #[test]
     fn a_queue_that_gets_shorter_has_a_negative_rate() {
-        let (sampler, cluster, start) = (Sampler::default(), FakeCluster::new(), Instant::now());
+        let sampler = Sampler::default();
+        let cluster = FakeCluster::new();
+        let start = Instant::now();
         for (nth, (ready, unacked)) in [(100, 0), (50, 10)].into_iter().enumerate() {
             let status = QueueStatus { ready, unacked, ..status(QueueId(1)) };
             sampler.observe(&cluster, &[status], start + PERIOD * nth as u32);

@@ -153,8 +153,10 @@ impl Snapshot {
 
     fn policies(&self, before: &Self) -> Vec<String> {
         let key = |policy: &Policy| (policy.vhost.clone(), policy.name.clone(), policy.operator);
-        let (was, is) = (&before.policies.1, &self.policies.1);
-        let (before, now): (BTreeSet<_>, BTreeSet<_>) = (was.iter().map(key).collect(), is.iter().map(key).collect());
+        let was = &before.policies.1;
+        let is = &self.policies.1;
+        let before: BTreeSet<_> = was.iter().map(key).collect();
+        let now: BTreeSet<_> = is.iter().map(key).collect();
         let describe =
             |what: &str, (vhost, name, _): &(String, String, bool)| format!("policy '{name}' in '{vhost}' {what}");
         let added = now.difference(&before).map(|key| describe("was created", key));

@@ -167,7 +167,8 @@ impl MqttState {
     pub fn direct_subscriptions(&self, vhost: &str, client_id: Option<&str>, owners: &Owners) -> Vec<MqttSubscription> {
         let Some(follower) = self.follower(vhost) else { return Vec::new() };
         follower.for_sessions(client_id, owners, |_, connection| {
-            let (Id { owner, number }, client_id) = (connection.id, &connection.opened.client_id);
+            let Id { owner, number } = connection.id;
+            let client_id = &connection.opened.client_id;
             let slot = (owner == follower.owner).then(|| follower.slots.lock().get(&number).cloned()).flatten();
             let row = |name| MqttSubscription {
                 vhost: vhost.to_owned(),
@@ -223,10 +224,12 @@ impl MqttState {
         (client_id, filter): (&str, &str),
         owners: &Owners,
     ) -> Result<(), StateError> {
-        let (vhost, node) = (&access.vhost, self.node());
+        let vhost = &access.vhost;
+        let node = self.node();
         self.with_session(vhost, client_id, owners).await?;
         let find = |catalog: &State| {
-            let (queue, exchange) = (find_session_queue(catalog, vhost, client_id)?, &node.settings.exchange);
+            let queue = find_session_queue(catalog, vhost, client_id)?;
+            let exchange = &node.settings.exchange;
             let (binding, _) = subscriptions(catalog, (vhost, exchange), queue).find(|(_, it)| it.filter == filter)?;
             Some(Bind {
                 vhost: vhost.clone(),
@@ -308,7 +311,8 @@ impl MqttState {
 
     /// Checks a permission for the exchange and, if one is given, for a topic.
     fn check(&self, access: &Access, verb: Verb, topic: Option<&str>) -> Result<(), StateError> {
-        let (catalog, exchange) = (self.node().broker.catalog(), &self.node().settings.exchange);
+        let catalog = self.node().broker.catalog();
+        let exchange = &self.node().settings.exchange;
         access.check(&catalog, verb, &access.exchange(exchange))?;
         Ok(topic.map_or(Ok(()), |topic| access.check_topic(&catalog, verb, exchange, &topic::to_key(topic)))?)
     }
@@ -386,7 +390,9 @@ impl Follower {
 }
 
 fn session_row(catalog: &State, follower: &Follower, connection: &Connection) -> MqttSession {
-    let (opened, owner, connected) = (&connection.opened, connection.id.owner, connection.ended_at().is_none());
+    let opened = &connection.opened;
+    let owner = connection.id.owner;
+    let connected = connection.ended_at().is_none();
     let node = catalog.node(owner.process.node).filter(|_| connected && owner.lineage == follower.owner.lineage);
     let will = connection.will().and_then(|will| warren_convert::mqtt::Publication::parse(&will.publication));
     MqttSession {

@@ -139,7 +139,8 @@ impl MqttState {
     /// or the state is unavailable.
     #[must_use]
     pub fn connect(&self, access: &Access, connect: Connect) -> Pending<Result<Claim, StateError>> {
-        let (service, access) = (self.clone(), access.clone());
+        let service = self.clone();
+        let access = access.clone();
         Box::pin(async move {
             let Principal::User(identity) = access.principal() else {
                 return Err(StateError::NotAuthorized("only users have MQTT sessions".to_owned()));
@@ -163,7 +164,8 @@ impl MqttState {
 
 /// Discarding another user's session deletes its queue, and so does adopting a queue and letting it expire.
 async fn check_ownership(follower: &Follower, access: &Access, opened: &Opened) -> Result<(), StateError> {
-    let (broker, client_id) = (&follower.node.broker, &opened.client_id);
+    let broker = &follower.node.broker;
+    let client_id = &opened.client_id;
     let is_own = follower.state.read().sessions.get(client_id).is_some_and(|it| it.opened.user == opened.user);
     if is_own || find_session_queue(&broker.catalog(), &follower.vhost, client_id).is_none() {
         return Ok(());
@@ -174,8 +176,8 @@ async fn check_ownership(follower: &Follower, access: &Access, opened: &Opened) 
 
 impl Claim {
     pub(crate) async fn acquire(follower: Arc<Follower>, opened: Opened) -> Result<Self, StateError> {
-        let (id, progress) =
-            (follower.next_id(), Progress { standing: Standing::Waiting, waker: None, direct: BTreeSet::new() });
+        let id = follower.next_id();
+        let progress = Progress { standing: Standing::Waiting, waker: None, direct: BTreeSet::new() };
         let slot = Arc::new(Slot(Mutex::new(progress)));
         // The slot comes first, so that a follower that stops after the check evicts it.
         follower.slots.lock().insert(id.number, Arc::clone(&slot));
@@ -358,8 +360,10 @@ impl ClaimState {
     }
 
     async fn admit(&mut self, id: Id, opened: Opened) -> Result<(), StateError> {
-        let (clean_start, had_queue) = (opened.clean_start, self.queue().is_some());
-        let (appended, slot) = (self.follower.append(&[Record::Opened(id, opened)]), &self.slot);
+        let clean_start = opened.clean_start;
+        let had_queue = self.queue().is_some();
+        let appended = self.follower.append(&[Record::Opened(id, opened)]);
+        let slot = &self.slot;
         let decided = poll_fn(|cx| {
             slot.poll(cx, |standing| match standing {
                 Standing::Waiting => None,

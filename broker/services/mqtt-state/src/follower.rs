@@ -143,8 +143,10 @@ impl Follower {
     /// tombstones, or an unclean election may have removed applied records.
     async fn load_and_follow(&self) -> Result<(), StreamError> {
         let unclean = self.unclean_epoch();
-        let (mut end, mut current_at) = (self.stream.bounds().await?.end, clock::wall());
-        let (mut loading, mut from) = (Some(State::default()), Start::First);
+        let mut end = self.stream.bounds().await?.end;
+        let mut current_at = clock::wall();
+        let mut loading = Some(State::default());
+        let mut from = Start::First;
         loop {
             let wait_ms = if loading.is_some() { 0 } else { FETCH_WAIT };
             let fetched = match self.stream.fetch(Fetch { wait_ms, ..Fetch::new(from) }).await {
@@ -203,7 +205,8 @@ impl Follower {
 
     /// `first` is the start of the stream.
     fn apply(&self, first: Offset, records: Vec<Logged>) {
-        let (mut state, slots) = (self.state.write(), self.slots.lock());
+        let mut state = self.state.write();
+        let slots = self.slots.lock();
         state.history.start_at(first.0);
         let notify = |id: Id, standing| {
             if let Some(slot) = slots.get(&id.number).filter(|_| id.owner == self.owner) {
@@ -285,7 +288,8 @@ impl Follower {
     /// Appends the last record of a local connection, and retries until it is committed. Nobody else would end the
     /// connection of a live process. Dropping the result does not cancel this.
     pub(crate) fn record_end(self: &Arc<Self>, record: Record) -> tokio::task::JoinHandle<Option<()>> {
-        let (follower, records) = (Arc::clone(self), [record]);
+        let follower = Arc::clone(self);
+        let records = [record];
         let mut appended = self.append(&records);
         self.unrecorded.fetch_add(1, SeqCst);
         self.spawn("mqtt-follower", async move {

@@ -225,8 +225,8 @@ impl Record {
             Self::Begun(_) | Self::Completed(_) => Bytes::from_static(&[0]),
             Self::Deleted(_) => Bytes::new(),
         };
-        let (key, lineage) =
-            ((KEY, Value::LongStr(to_bytes(&self.key()))), (LINEAGE, Value::I64(lineage.0.cast_signed())));
+        let key = (KEY, Value::LongStr(to_bytes(&self.key())));
+        let lineage = (LINEAGE, Value::I64(lineage.0.cast_signed()));
         let headers = match body.is_empty() {
             true => FieldTable::from([key, lineage, (TOMBSTONE, Value::Bool(true))]),
             false => FieldTable::from([key, lineage]),

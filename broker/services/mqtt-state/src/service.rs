@@ -111,9 +111,11 @@ impl MqttState {
 
     /// Follows the state streams until the future is dropped.
     pub async fn run(self) {
-        let (node, mut leased_at) = (self.node(), Instant::now());
+        let node = self.node();
+        let mut leased_at = Instant::now();
         let _stops_followers = node.stop.clone().drop_guard();
-        let (mut changes, mut has_changed) = (node.broker.catalog_changes(), true);
+        let mut changes = node.broker.catalog_changes();
+        let mut has_changed = true;
         loop {
             if has_changed {
                 changes.mark_unchanged();
@@ -182,7 +184,8 @@ impl MqttState {
         if !is_supported {
             return Err(StateError::unavailable("a node runs an earlier release, or this site is a standby"));
         }
-        let (process, live) = (broker.process(), broker.live());
+        let process = broker.process();
+        let live = broker.live();
         broker
             .propose(events::BROKER, Command::DeclareMqttStateStream { vhost: vhost.to_owned(), process, live })
             .await?;

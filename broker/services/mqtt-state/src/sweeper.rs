@@ -111,9 +111,11 @@ impl Sweeper<'_> {
     }
 
     fn plan(&mut self) {
-        let (term, now) = (self.term, clock::wall());
+        let term = self.term;
+        let now = clock::wall();
         let follower = term.follower;
-        let (lineage, live) = (follower.owner.lineage, follower.node.broker.live());
+        let lineage = follower.owner.lineage;
+        let live = follower.node.broker.live();
         let is_live = |owner: Owner| owner.lineage == lineage && live.contains(&owner.process);
         let state = follower.state.read();
         let dead = self.find_dead(state.sessions.owners().map(|(owner, _)| owner).filter(|it| !is_live(*it)).collect());
@@ -158,7 +160,8 @@ impl Sweeper<'_> {
 
     /// The silent owners that have been replaced, or have been silent for long enough.
     fn find_dead(&mut self, mut silent: Vec<Owner>) -> Vec<Owner> {
-        let (follower, now) = (self.term.follower, Instant::now());
+        let follower = self.term.follower;
+        let now = Instant::now();
         self.silent_since.retain(|owner, _| silent.contains(owner));
         silent.retain(|owner| {
             let is_replaced = owner.lineage != follower.owner.lineage
@@ -175,7 +178,8 @@ impl<'a> Term<'a> {
     }
 
     pub(crate) fn may_act(self) -> bool {
-        let (now, imported_at) = (clock::wall(), self.follower.imported_at.load(SeqCst));
+        let now = clock::wall();
+        let imported_at = self.follower.imported_at.load(SeqCst);
         let is_importing = now < imported_at.saturating_add(IMPORT_PAUSE) && !is_ahead(imported_at, now);
         // The lease is read first: it is renewed only after the catalog is up to date.
         let has_lease = self.follower.node.broker.expired_lease().is_none();
@@ -191,7 +195,8 @@ impl<'a> Term<'a> {
 
     /// Appends records now. The result is ready when this node has applied them.
     pub(crate) fn write(self, records: &[Record]) -> impl Future<Output = Result<(), StateError>> + use<'a> {
-        let (follower, lineage) = (self.follower, self.follower.owner.lineage);
+        let follower = self.follower;
+        let lineage = self.follower.owner.lineage;
         // A restored stream remembers the producer of another lineage, whose epochs are unrelated.
         let name = bytes::Bytes::from(format!("sweeper-{:x}", lineage.0));
         let encode = |record: &Record| {
@@ -227,7 +232,8 @@ impl<'a> Term<'a> {
 
     /// Never returns.
     async fn delete_abandoned_groups(self) {
-        let (node, mut suspects) = (&self.follower.node, HashSet::new());
+        let node = &self.follower.node;
+        let mut suspects = HashSet::new();
         let mut changes = node.broker.catalog_changes();
         changes.mark_changed();
         loop {

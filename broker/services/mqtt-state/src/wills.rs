@@ -31,7 +31,8 @@ const WILLS: u128 = (u64::from_be_bytes(*b"mqttwill") as u128) << 64;
 
 /// Publishes the steps' wills. Returns the records of the steps that are complete.
 pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec<Record>, StateError> {
-    let (node, mut records) = (&follower.node, Vec::new());
+    let node = &follower.node;
+    let mut records = Vec::new();
     let dropped = |client_id: &str, reason: &dyn std::fmt::Display| {
         node.counters.wills_dropped.fetch_add(1, Relaxed);
         warn!(vhost = follower.vhost, client_id, %reason, "an MQTT will was dropped");
@@ -71,7 +72,8 @@ pub(crate) async fn publish(follower: &Follower, steps: Vec<Step>) -> Result<Vec
     }
     follower.append_messages(retained).await?;
     let publications = publishing.iter().map(|(_, will, encoded, _)| (encoded.clone(), sender(follower, will)));
-    let (started, settings) = (Instant::now(), node.clients.settings());
+    let started = Instant::now();
+    let settings = node.clients.settings();
     let intercept = |index: usize, will: &mut warren_convert::mqtt::MqttPublish<'_>| {
         if settings.interceptors.has_incoming() {
             // A refusal would reach no client, so a will without room for the headers is published without them.
@@ -106,7 +108,8 @@ fn sender(follower: &Follower, will: &DueWill) -> Sender {
 
 /// Checks the user's current permissions, and returns the encoded will with its expiry counting from now.
 async fn authorize(follower: &Follower, client_id: &str, due: &DueWill) -> Result<Bytes, StateError> {
-    let (broker, exchange) = (&follower.node.broker, &follower.node.settings.exchange);
+    let broker = &follower.node.broker;
+    let exchange = &follower.node.settings.exchange;
     let invalid = || {
         let text = format_args!("dropped the unreadable will of MQTT client '{client_id}'");
         broker.incidents().report(IncidentKind::SkippedData, follower.stream_id(), text);

@@ -219,7 +219,8 @@ fn scopes_overlap(one: &Policy, other: &Policy) -> bool {
 fn literal_prefixes(policies: &[Policy]) -> Vec<Vec<Option<char>>> {
     let beginning = |policy: &Policy| {
         let rest = policy.pattern.strip_prefix('^').filter(|rest| !rest.contains('|')).unwrap_or_default();
-        let (mut rest, mut prefix) = (rest.chars(), Vec::new());
+        let mut rest = rest.chars();
+        let mut prefix = Vec::new();
         while let Some(next) = rest.next() {
             match next {
                 '.' => prefix.push(None),

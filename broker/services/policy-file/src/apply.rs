@@ -73,7 +73,8 @@ pub(crate) async fn apply_if(
     let is_applied = change_policies_if(cluster, by, change.clone(), is_due).await?;
     let Some(removed) = removed.into_inner().unwrap_or_else(PoisonError::into_inner) else { return Ok(None) };
     let catalog = cluster.catalog();
-    let (revision, warnings) = (catalog.policies().revision(), advice::Nodes::of(&catalog).warnings(policies));
+    let revision = catalog.policies().revision();
+    let warnings = advice::Nodes::of(&catalog).warnings(policies);
     let changed = is_applied && revision > before;
     Ok(Some(PoliciesApplied { revision, policies: policies.len(), changed, removed: Some(removed), warnings }))
 }

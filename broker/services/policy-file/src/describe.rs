@@ -41,7 +41,8 @@ fn definition(policy: &Policy) -> Vec<String> {
                 Leaders::First | Leaders::Primary | Leaders::Assigned => "first",
             };
             definition.push(format!("{}; in sync at least {}; leaders {leaders}", mirror.replicas, mirror.min_in_sync));
-            let (after, after_stop) = (mirror.unclean_after, mirror.unclean_after_stop);
+            let after = mirror.unclean_after;
+            let after_stop = mirror.unclean_after_stop;
             definition.extend(terms(mirror.durability, mirror.synchronization, after, after_stop));
         }
         Some(Mode::PrimaryBackup(settings)) => {
@@ -52,7 +53,8 @@ fn definition(policy: &Policy) -> Vec<String> {
             });
             definition.extend((settings.fail_back == FailBack::Auto).then(|| "fail-back auto".to_owned()));
             definition.extend((settings.clients == Clients::Any).then(|| "clients any".to_owned()));
-            let (after, after_stop) = (settings.unclean_after, settings.unclean_after_stop);
+            let after = settings.unclean_after;
+            let after_stop = settings.unclean_after_stop;
             definition.extend(terms(settings.durability, settings.synchronization, after, after_stop));
         }
         None => {}

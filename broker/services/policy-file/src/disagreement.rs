@@ -16,7 +16,8 @@ pub(crate) fn about_name(policies: &Policies, name: (&str, &str), kind: QueueTyp
         if skipped.applies_under(Matching::RabbitMq, kind) {
             return None;
         }
-        let (label, reason) = (label(skipped), reason(skipped, kind));
+        let label = label(skipped);
+        let reason = reason(skipped, kind);
         Some(match skipped.matching {
             Matching::Warren => {
                 let next = policies.winner_under(Matching::RabbitMq, operator, name, kind);

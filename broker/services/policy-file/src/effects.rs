@@ -18,11 +18,17 @@ const MAX_NAMED: usize = 20;
 /// Adds the effects of replacing the catalog's policies with `wanted` in the visible virtual hosts.
 pub(crate) fn describe(catalog: &State, wanted: &Policies, is_visible: &dyn Fn(&str) -> bool, diff: &mut PolicyDiff) {
     let current = Policies::new(0, catalog.policies().iter().filter(|it| is_visible(&it.vhost)).cloned().collect());
-    let (mut shortened, mut expiring, mut split, mut relinked, mut unarchived) = (0, 0, 0, 0, 0);
+    let mut shortened = 0;
+    let mut expiring = 0;
+    let mut split = 0;
+    let mut relinked = 0;
+    let mut unarchived = 0;
     for (id, queue) in catalog.whole_queues().filter(|(_, queue)| is_visible(&queue.vhost)) {
         let plan = catalog.plan_under(wanted, queue);
-        let (now, then) = (explain(&queue.plan, &current, queue), explain(&plan, wanted, queue));
-        let (limits, next_limits) = (current.limits_in_force(queue, &queue.plan), wanted.limits_in_force(queue, &plan));
+        let now = explain(&queue.plan, &current, queue);
+        let then = explain(&plan, wanted, queue);
+        let limits = current.limits_in_force(queue, &queue.plan);
+        let next_limits = wanted.limits_in_force(queue, &plan);
         let max_age = |policies: &Policies| retention::max_age(&queue.arguments, policies.max_age(queue));
         let is_younger = is_lower(max_age(&current), max_age(wanted));
         shortened += usize::from(discards_more(&limits, &next_limits) || is_younger);

@@ -162,7 +162,8 @@ impl Watcher {
         let is_upgraded = cluster.catalog().supports(Capability::VhostCleanup);
         let version = cluster.catalog().version();
         let may_restore = is_upgraded && self.checked_version != version && self.handled == Some(hash);
-        let (handled, reload_requested) = (self.handled, self.reload_requested);
+        let handled = self.handled;
+        let reload_requested = self.reload_requested;
         // This is evaluated again if the policies change before the file is applied.
         let is_due = |catalog: &State| {
             reload_requested
@@ -179,7 +180,8 @@ impl Watcher {
                     let warnings = advice::warnings(&file.policies, Some(&advice::Nodes::of(&cluster.catalog())));
                     warnings.iter().for_each(|warning| tracing::warn!(file = path, "{warning}"));
                     file.notes.iter().for_each(|note| tracing::info!(file = path, "{note}"));
-                    let (revision, policies) = (applied.revision, applied.policies);
+                    let revision = applied.revision;
+                    let policies = applied.policies;
                     tracing::info!(file = path, revision, policies, changed = applied.changed, "policies applied");
                 }
                 Err(error) => {
@@ -339,7 +341,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nodes_with_the_same_file_do_not_conflict() {
         let cluster = FakeCluster::new();
-        let (here, there) = (TestNode::new(), TestNode::new());
+        let here = TestNode::new();
+        let there = TestNode::new();
         here.write(&text("a"));
         there.write(&text("a"));
         here.watcher().check(&cluster).await;
@@ -380,7 +383,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_that_joins_leaves_the_policies_as_they_are() {
         let cluster = FakeCluster::new();
-        let (first, joining) = (TestNode::new(), TestNode::new());
+        let first = TestNode::new();
+        let joining = TestNode::new();
         first.write(&text("new"));
         first.watcher().check(&cluster).await;
         joining.write(&text("old"));

@@ -77,7 +77,8 @@ pub(crate) async fn run(
     is_blocked: IsBlocked,
     stop: CancellationToken,
 ) {
-    let (mut failures, mut delays) = (0_u32, RECONNECT.build());
+    let mut failures = 0_u32;
+    let mut delays = RECONNECT.build();
     while !stop.is_cancelled() {
         let started = Instant::now();
         let opened = tokio::select! {
@@ -90,7 +91,8 @@ pub(crate) async fn run(
         };
         let Err(error) = result else { return };
         if started.elapsed() >= STABLE_AFTER {
-            (failures, delays) = (0, RECONNECT.build());
+            failures = 0;
+            delays = RECONNECT.build();
         }
         failures += 1;
         if failures > EXPECTED_FAILURES && failures.is_power_of_two() {

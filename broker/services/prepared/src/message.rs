@@ -70,7 +70,8 @@ pub(crate) fn read(properties: Bytes, body: Bytes) -> Request {
         let message = Message { properties, body, ..Message::default() };
         return Request::Invalid(message, "its properties are malformed");
     };
-    let (id, headers) = (Identity::of(&parsed), parsed.headers().unwrap_or_default());
+    let id = Identity::of(&parsed);
+    let headers = parsed.headers().unwrap_or_default();
     let key = match headers.get(ROUTING_KEY) {
         Some(Value::LongStr(key)) => ShortStr::try_from(key).ok(),
         _ => None,

@@ -21,7 +21,8 @@ impl ReadProgress {
     pub(crate) fn request_length(&mut self, now: Instant) -> bool {
         let is_needed = !self.is_requested && self.mark.is_none();
         if is_needed {
-            (self.is_requested, self.requested_at) = (true, Some(now));
+            self.is_requested = true;
+            self.requested_at = Some(now);
         }
         is_needed
     }
@@ -38,7 +39,8 @@ impl ReadProgress {
 
     /// Cancels the measurement, because a requeued message is redelivered ahead of the counted ones.
     pub(crate) fn on_requeue(&mut self) {
-        (self.requested_at, self.mark) = (None, None);
+        self.requested_at = None;
+        self.mark = None;
     }
 
     /// The time up to which the queue has been read, if it has advanced.
@@ -53,7 +55,8 @@ mod tests {
 
     #[test]
     fn time_advances_once_the_counted_messages_are_read() {
-        let (mut reading, now) = (ReadProgress::default(), Instant::now());
+        let mut reading = ReadProgress::default();
+        let now = Instant::now();
         assert!(reading.request_length(now) && !reading.request_length(now), "one request at a time");
         reading.on_delivery();
         reading.on_length(1);

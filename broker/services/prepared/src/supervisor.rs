@@ -37,7 +37,9 @@ pub async fn supervise(
 ) {
     let memory = Share::new(&pool);
     let mut running: Vec<Running> = Vec::new();
-    let (mut applied, lease, me) = (membership.applied(), membership.lease(), membership.process());
+    let mut applied = membership.applied();
+    let lease = membership.lease();
+    let me = membership.process();
     while !stop.is_cancelled() {
         applied.mark_unchanged();
         // Without a lease another node may lead our queues already.

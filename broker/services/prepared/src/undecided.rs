@@ -247,10 +247,12 @@ impl Undecided {
 
     /// Handles a decision. The first decision for a message wins.
     pub(crate) fn on_decision(&mut self, tag: u64, id: &Identity, decision: Decision) {
-        let (message, may_be_reordered) = (self.target_of(id), self.may_be_reordered());
+        let message = self.target_of(id);
+        let may_be_reordered = self.may_be_reordered();
         match message.and_then(|message| Some((message, self.held.get_mut(&message)?))) {
             Some((message, held)) if held.outcome.is_none() => {
-                (held.outcome, held.decision) = (Some(decision.into()), Some(tag));
+                held.outcome = Some(decision.into());
+                held.decision = Some(tag);
                 if let Some(due) = held.due.take() {
                     self.due.remove(&(due, message));
                 }
@@ -316,7 +318,8 @@ impl Undecided {
             // The decision came first.
             (Purpose::CheckBack(_), _) if held.outcome.is_some() => return,
             (Purpose::CheckBack(number), true) => {
-                (held.check_backs, held.failures) = (number, 0);
+                held.check_backs = number;
+                held.failures = 0;
                 interval
             }
             (_, true) => return self.finish(ticket.tag),
@@ -396,12 +399,14 @@ impl Undecided {
 
     /// The next parked message to requeue. Requeuing starts when half of the capacity is free, and stops when none is.
     fn next_requeue(&mut self, now: Instant) -> Option<u64> {
-        let (messages, bytes) = (self.held.len() + self.parked.expected.0, self.bytes + self.parked.expected.1);
+        let messages = self.held.len() + self.parked.expected.0;
+        let bytes = self.bytes + self.parked.expected.1;
         self.is_requeuing |= messages <= self.capacity.messages / 2 && bytes <= self.capacity.bytes / 2;
         self.is_requeuing &= messages < self.capacity.messages && bytes < self.capacity.bytes;
         let tag = self.is_requeuing.then(|| self.parked.next_requeue())??;
         // Decisions in flight will overtake the requeued message.
-        (self.last_requeue, self.reordering_until) = (now, now + REORDER_WINDOW);
+        self.last_requeue = now;
+        self.reordering_until = now + REORDER_WINDOW;
         Some(tag)
     }
 

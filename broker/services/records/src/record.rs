@@ -67,7 +67,8 @@ pub enum Encoding {
 impl Data {
     /// Represents up to `limit` bytes. Text is not cut within a character.
     fn of(bytes: &[u8], limit: usize) -> Self {
-        let (shown, truncated) = (&bytes[..bytes.len().min(limit)], bytes.len() > limit);
+        let shown = &bytes[..bytes.len().min(limit)];
+        let truncated = bytes.len() > limit;
         let text = match std::str::from_utf8(shown) {
             Err(error) if truncated && error.error_len().is_none() => {
                 std::str::from_utf8(&shown[..error.valid_up_to()])
@@ -116,10 +117,12 @@ pub(crate) struct Decoded {
 
 /// `None` if the message is unreadable.
 pub(crate) fn decode(stored: &Stored) -> Option<Decoded> {
-    let (offset, mut served) = (stored.offset.0, Served::new(stored.offset.0));
+    let offset = stored.offset.0;
+    let mut served = Served::new(stored.offset.0);
     let rest =
         served.push(offset, stored.timestamp().cast_signed(), stored.message.clone(), &mut BytesMut::new()).ok()?;
-    let (mut bytes, mut sets) = (Bytes::from(served.finish(offset).0.concat()), Vec::new());
+    let mut bytes = Bytes::from(served.finish(offset).0.concat());
+    let mut sets = Vec::new();
     while !bytes.is_empty() {
         let batch = Batch::split(&mut bytes).ok()?;
         sets.push((batch.base_offset().cast_unsigned(), batch.records().ok()?));

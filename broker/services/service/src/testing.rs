@@ -251,7 +251,8 @@ impl Cluster for FakeCluster {
 
     fn stats(&self) -> NodeStats {
         let mut by_time = CommitStats::default().by_time;
-        (by_time[3], by_time[14]) = (4, 1);
+        by_time[3] = 4;
+        by_time[14] = 1;
         NodeStats {
             sync: None,
             scheduling_delay: Duration::ZERO,

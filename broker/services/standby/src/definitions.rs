@@ -154,7 +154,9 @@ fn describe(catalog: &State) -> Vec<Command> {
             Some(Command::SuperStream(resize))
         }));
         all.extend(known.queues.iter().filter_map(|(name, id)| {
-            let (vhost, name, count) = (vhost.to_owned(), name.clone(), catalog.partitioning(*id).count());
+            let vhost = vhost.to_owned();
+            let name = name.clone();
+            let count = catalog.partitioning(*id).count();
             (count > 1).then(|| Command::Partitions(PartitionCommand::Add { vhost, name, count, live: Vec::new() }))
         }));
         all.extend(catalog.bindings(vhost).filter_map(|(source, binding)| {
@@ -228,7 +230,8 @@ fn alteration(catalog: &State, own: &Command, wanted: &Command) -> Option<Comman
         (Command::DeclareExchange(own), Command::DeclareExchange(wanted))
             if catalog.supports(Capability::MissingPartitions) && wanted.kind == ExchangeKind::Direct =>
         {
-            let (mut own, mut wanted) = (own.clone(), wanted.clone());
+            let mut own = own.clone();
+            let mut wanted = wanted.clone();
             own.arguments.remove(MISSING_PARTITIONS);
             let missing = wanted.arguments.remove(MISSING_PARTITIONS);
             (own == wanted).then_some(SuperStreamCommand::SetMissing {

@@ -29,7 +29,8 @@ const MAX_PLACEHOLDERS: u64 = 4 << 20;
 /// the queue that is served first; it moves on, so that a busy queue cannot starve the others.
 pub(crate) async fn round(pair: Pair<'_>, first: &mut u64, versions: &mut Versions) -> Result<Duration, StandbyError> {
     let Pair { service, site, .. } = pair;
-    let (begun, me) = (Instant::now(), service.cluster.process());
+    let begun = Instant::now();
+    let me = service.cluster.process();
     let (left, mut copies): (Vec<QueueId>, Vec<QueueId>) = {
         let catalog = service.cluster.catalog();
         let led = catalog.queues().filter(|(_, queue)| queue.assignment.leader == Some(me));
@@ -80,9 +81,11 @@ impl Round<'_> {
         let (own, copies): (Vec<(QueueId, Snapshot)>, Vec<Copy>) = {
             let catalog = service.cluster.catalog();
             let described = found.filter_map(|(id, snapshot)| {
-                let (queue, snapshot) = (catalog.queue(*id)?, snapshot?);
+                let queue = catalog.queue(*id)?;
+                let snapshot = snapshot?;
                 let contents = &snapshot.contents;
-                let (vhost, name) = (Copy::address(&queue.vhost, id.partition()), queue.name.clone());
+                let vhost = Copy::address(&queue.vhost, id.partition());
+                let name = queue.name.clone();
                 let copy = Copy { vhost, name, next: contents.next, has_room: !contents.is_changing };
                 Some(((*id, snapshot), copy))
             });
@@ -95,11 +98,13 @@ impl Round<'_> {
         }
         let states = own.iter().enumerate().filter_map(|(nth, (_, own))| Some((nth, own.state.as_ref()?)));
         let digests: Digests = states.map(|(nth, state)| (nth, snapshot::digest(state))).collect();
-        let (now, has_saved_state) = (Instant::now(), service.cluster.catalog().supports(Capability::SavedState));
+        let now = Instant::now();
+        let has_saved_state = service.cluster.catalog().supports(Capability::SavedState);
         let known = own.iter().map(|(queue, own)| self.versions.known(*queue, own.contents.version.epoch, now));
         let known: KnownStates = known.enumerate().filter(|_| has_saved_state).collect();
         let originals: Vec<Option<Original>> = remote.ask(paths::CHANGES, &(&request, digests, known)).await?;
-        let (mut updated, mut replaced) = (Vec::new(), Vec::new());
+        let mut updated = Vec::new();
+        let mut replaced = Vec::new();
         for (((queue, Snapshot { contents, .. }), copy), original) in
             own.into_iter().zip(&request.copies).zip(originals)
         {
@@ -186,7 +191,8 @@ fn keeps_latest(queue: &Queue) -> bool {
 
 /// Adds records to an update; `None` unless they are messages by ascending offset, followed by at most one state of each kind.
 fn parse(records: Bytes, update: &mut Update) -> Option<()> {
-    let (mut records, Update { messages, state, saved, .. }) = (BytesMut::from(records), update);
+    let mut records = BytesMut::from(records);
+    let Update { messages, state, saved, .. } = update;
     let mut possible = 0..u64::MAX / 2;
     while let Some(record) = take(&mut records).ok()? {
         match decode(record).ok()? {
@@ -206,7 +212,8 @@ fn parse(records: Bytes, update: &mut Update) -> Option<()> {
 /// or an import has left it out.
 /// If there are too many, the update ends early.
 fn add_placeholders(update: &mut Update, next: u64, live: Vec<Range<u64>>) {
-    let (mut unseen, mut room) = (RangeSet::from_iter(live), MAX_PLACEHOLDERS);
+    let mut unseen = RangeSet::from_iter(live);
+    let mut room = MAX_PLACEHOLDERS;
     unseen.remove(0..next);
     // Only a state proves that no message follows the last. The leader gives those placeholders that message's time.
     let end = update.state.as_ref().map(|state| (state.next, Some(0), None));
@@ -217,7 +224,8 @@ fn add_placeholders(update: &mut Update, next: u64, live: Vec<Range<u64>>) {
         unseen.remove(offset.0..offset.0 + message.as_ref().map_or(0, Message::span));
         for (first, placeholder) in compacted.into_iter().flat_map(Message::placeholders) {
             let Some(rest) = room.checked_sub(placeholder.span()) else {
-                (update.state, update.saved) = (None, None);
+                update.state = None;
+                update.saved = None;
                 return;
             };
             room = rest;
@@ -236,7 +244,8 @@ mod tests {
     /// The first offset and the size of each placeholder, and whether the update keeps its state.
     fn placeholders(offsets: &[u64], next: u64, live: &[(u64, u64)]) -> (Vec<(u64, u64)>, bool) {
         let messages = offsets.iter().map(|offset| (Offset(*offset), Some(1), Message::default())).collect();
-        let (source, saved) = (RemoteQueue::new(1, "/", "q", 1), Some(SavedState::default()));
+        let source = RemoteQueue::new(1, "/", "q", 1);
+        let saved = Some(SavedState::default());
         let mut update = Update { source, messages, settled: RangeSet::new(), state: None, saved };
         add_placeholders(&mut update, next, live.iter().map(|(start, end)| *start..*end).collect());
         let found = update.messages.iter().filter(|(.., message)| message.is_placeholder());

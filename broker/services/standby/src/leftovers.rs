@@ -21,7 +21,8 @@ const BATCH: usize = 4 << 20;
 
 /// Hands these queues over if necessary, and deletes them. One that cannot be handed over stays.
 pub(crate) async fn clear(pair: Pair<'_>, queues: Vec<QueueId>) -> Result<(), StandbyError> {
-    let (mut done, mut outcome) = (Vec::new(), Ok(()));
+    let mut done = Vec::new();
+    let mut outcome = Ok(());
     for queue in queues {
         match hand_over(pair, queue).await {
             Ok(()) => done.push(queue),
@@ -94,7 +95,8 @@ impl Leftover {
     async fn send(&self, pair: Pair<'_>, saved: SavedState, messages: &[u8]) -> Result<(), StandbyError> {
         let Self { id, vhost, name, definitions } = self.clone();
         let path = format!("/api/queues/{}/{}/restore", encode(&vhost), encode(&name));
-        let (cluster, id) = (pair.service.cluster.cluster_number().to_string(), id.0.to_string());
+        let cluster = pair.service.cluster.cluster_number().to_string();
+        let id = id.0.to_string();
         let there = pair.remote.view().await?;
         if there.site.number != pair.other.site.number {
             return Err(self.error(HandOverError::Request(Box::new(StandbyError::WrongCluster))));
@@ -133,7 +135,8 @@ async fn hand_over(pair: Pair<'_>, queue: QueueId) -> Result<(), StandbyError> {
     };
     saved.close_gaps(&contents.live);
     let mut chunks = pair.service.store.read(vec![queue], std::time::Duration::ZERO);
-    let (mut batch, mut end) = (BytesMut::new(), 0);
+    let mut batch = BytesMut::new();
+    let mut end = 0;
     while let Some(chunk) = chunks.recv().await {
         let mut chunk = BytesMut::from(chunk);
         while let Some(record) = take(&mut chunk).map_err(|error| leftover.error(HandOverError::Format(error)))? {

@@ -67,7 +67,8 @@ pub(crate) async fn overall(service: &Standby, peers: &dyn Peers) -> Overall {
     let reports = peers.reports().await;
     let catalog = service.cluster.catalog();
     let mut lag = StandbyLag { unknown: catalog.queues().len() as u64, ..StandbyLag::default() };
-    let (mut level, mut problems) = (BTreeSet::new(), BTreeSet::new());
+    let mut level = BTreeSet::new();
+    let mut problems = BTreeSet::new();
     for Report(comparison, theirs) in reports {
         lag.messages = lag.messages.saturating_add(comparison.lag.messages);
         lag.acknowledgements += comparison.lag.acknowledgements;

@@ -65,7 +65,8 @@ impl Remote {
         let mut failure = StandbyError::NoAddress;
         for _ in &self.nodes {
             let node = Arc::clone(&self.nodes[self.failures.load(Relaxed) % self.nodes.len()]);
-            let (request, (answer, response)) = (Arc::clone(&request), tokio::sync::oneshot::channel());
+            let request = Arc::clone(&request);
+            let (answer, response) = tokio::sync::oneshot::channel();
             // Not a thread of the runtime: a node that stops would wait for it.
             let thread = warren_tasks::spawn_thread("standby", move || drop(answer.send(request(&node))));
             thread.map_err(StandbyError::Thread)?;

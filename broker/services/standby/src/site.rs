@@ -66,7 +66,8 @@ impl Site {
         if !service.cluster.catalog().supports(Capability::StandbySites) {
             return Err(StandbyError::Unsupported);
         }
-        let (set, mut is_retry) = (Command::SetParameter { key: key(), value: serde_json::to_string(&to)? }, false);
+        let set = Command::SetParameter { key: key(), value: serde_json::to_string(&to)? };
+        let mut is_retry = false;
         let plan = |catalog: &State| match (Self::of(catalog), std::mem::replace(&mut is_retry, true)) {
             (current, _) if current == *self => Ok(Some(set.clone())),
             // An attempt whose answer was lost has succeeded.

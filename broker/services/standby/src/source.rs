@@ -119,7 +119,8 @@ impl Standby {
         may_copy(self, cluster)?;
         let mut requests = JoinSet::new();
         for (node, (indices, wanted)) in by_leader(self, &copies) {
-            let (service, peers) = (self.clone(), Arc::clone(&peers));
+            let service = self.clone();
+            let peers = Arc::clone(&peers);
             let extensions = (select(&digests, &indices), select(&known, &indices));
             requests.spawn(warren_tasks::inherited(async move {
                 std::iter::zip(indices, ask(&service, &*peers, node, wanted, extensions).await.unwrap_or_default())
@@ -191,7 +192,8 @@ async fn read_local(
     let queries = wanted.iter().take(PAGE).enumerate().map(query).collect();
     let found = std::iter::zip(wanted, snapshot::take(&*replicas, queries).await).enumerate();
     let reading = warren_tasks::spawn_blocking(move || {
-        let (mut budget, deadline) = (BUDGET, Instant::now() + BUCKET_WAIT);
+        let mut budget = BUDGET;
+        let deadline = Instant::now() + BUCKET_WAIT;
         let original = |(nth, (wanted, snapshot)): (usize, (QueueRequest, Option<Snapshot>))| {
             let mut snapshot = snapshot?;
             snapshot.state.take_if(|state| digests.get(&nth) == Some(&snapshot::digest(state)));
@@ -233,8 +235,10 @@ fn read(
     budget: &mut usize,
     deadline: Instant,
 ) -> Original {
-    let (QueueRequest { queue, from, has_room, is_room }, Snapshot { contents, state, saved }) = (wanted, snapshot);
-    let (mut messages, now) = (BytesMut::new(), clock::wall());
+    let QueueRequest { queue, from, has_room, is_room } = wanted;
+    let Snapshot { contents, state, saved } = snapshot;
+    let mut messages = BytesMut::new();
+    let now = clock::wall();
     let (found, is_complete) =
         if has_room { replicas.read_live(queue, &contents, from, budget, deadline) } else { (Vec::new(), false) };
     for saved in found {

@@ -49,13 +49,16 @@ mod tests {
 
     #[test]
     fn a_queue_is_stalled_while_it_is_behind_and_does_not_advance() {
-        let (mut stall, start) = (Stall::default(), Instant::now());
+        let mut stall = Stall::default();
+        let start = Instant::now();
         let mut round = |second: u64, behind: &[Behind]| {
             let now = start + Duration::from_secs(second);
             stall.compared(now, behind.iter().copied());
             stall.check(now, false)
         };
-        let (busy, stuck, unknown) = (QueueId(1), (QueueId(2), Some(5)), (QueueId(3), None));
+        let busy = QueueId(1);
+        let stuck = (QueueId(2), Some(5));
+        let unknown = (QueueId(3), None);
         for second in 0..30 {
             assert_eq!(round(second, &[(busy, Some(second)), stuck, unknown]), None);
         }
@@ -65,7 +68,8 @@ mod tests {
 
     #[test]
     fn lasting_failures_are_a_stall_until_they_end() {
-        let (mut stall, start) = (Stall::default(), Instant::now());
+        let mut stall = Stall::default();
+        let start = Instant::now();
         assert_eq!(stall.check(start, true), None);
         let later = start + STALLED_AFTER;
         assert!(stall.check(later, true).is_some_and(|why| why.contains("compared")));

@@ -145,7 +145,8 @@ impl Standby {
             _ => return Err(StandbyError::AlreadyActive),
         };
         // The takeover runs in its own task: a client that disconnects must not leave both sites passive.
-        let (service, by) = (self.clone(), by.to_owned());
+        let service = self.clone();
+        let by = by.to_owned();
         let switched = warren_tasks::spawn("standby", async move {
             let lag = if force {
                 Some(overall(&service, &*peers).await.lag)

@@ -23,7 +23,8 @@ impl Standby {
 
 async fn repeat(service: &Standby, task: Task) {
     let mut cached: Option<Remote> = None;
-    let (mut first, mut versions) = (0, Versions::default());
+    let mut first = 0;
+    let mut versions = Versions::default();
     loop {
         let site = Site::of(&service.cluster.catalog());
         let Some(other) = site.other.as_ref().filter(|_| service.cluster.health().is_ok()) else {

@@ -59,7 +59,9 @@ mod tests {
 
     #[test]
     fn a_large_state_is_due_later_and_a_new_leader_asks_again() {
-        let (mut versions, now, copy) = (Versions::default(), Instant::now(), QueueId(1));
+        let mut versions = Versions::default();
+        let now = Instant::now();
+        let copy = QueueId(1);
         let version = Position { epoch: Epoch(4), index: Index(9) };
         let messages = (0..20_000).map(|offset| (offset, Default::default())).collect();
         versions.received(copy, Epoch(1), &SavedState { version, messages, ..SavedState::default() }, now);

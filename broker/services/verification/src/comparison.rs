@@ -148,7 +148,8 @@ impl<'a> Comparison<'a> {
     ) {
         outcome.differences.clear();
         outcome.replicas.retain(|node, _| placement.nodes.contains(node));
-        let (cursors, live) = (BTreeMap::new(), RangeSet::new());
+        let cursors = BTreeMap::new();
+        let live = RangeSet::new();
         let mut this =
             Self { replicas, queue, placement, outcome, cursors, live, is_live_current: false, has_messages: false };
         let mut states = BTreeMap::new();
@@ -170,7 +171,8 @@ impl<'a> Comparison<'a> {
     /// Chooses the entry to compare at, reads the replicas' states there, and positions the cursors. Returns whether
     /// another attempt may read more states.
     async fn read_states(&mut self, states: &mut BTreeMap<NodeId, LiveOffsets>) -> bool {
-        let (placement, queue) = (self.placement, self.queue);
+        let placement = self.placement;
+        let queue = self.queue;
         states.clear();
         self.cursors.clear();
         placement.nodes.iter().for_each(|node| self.result(*node).skipped = None);
@@ -203,7 +205,8 @@ impl<'a> Comparison<'a> {
             };
             should_retry |= is_checkpoint_damaged || report.state == StateAt::Passed;
             let last = at.map_or(report.durable, |at| at.index);
-            let (entries, is_compared) = (VecDeque::new(), at.is_some());
+            let entries = VecDeque::new();
+            let is_compared = at.is_some();
             self.cursors.insert(node, Cursor { entries, next: Index(1), last, offloaded: Index(0), is_compared });
             if let (Some(_), StateAt::Known(state)) = (at, report.state) {
                 if Some(node) == placement.leader {
@@ -255,12 +258,14 @@ impl<'a> Comparison<'a> {
     /// All replicas share the offloaded entries, so only the leader reads them.
     async fn check_offloaded(&mut self) {
         let Some(leader) = self.placement.leader else { return };
-        let (mut first, mut last) = (Index(1), self.cursors.get(&leader).map_or(Index(0), |cursor| cursor.offloaded));
+        let mut first = Index(1);
+        let mut last = self.cursors.get(&leader).map_or(Index(0), |cursor| cursor.offloaded);
         while first <= last {
             let request = Request::Offloaded { queue: self.queue, first };
             let Some((_, Reply::Entries(page))) = self.ask([(leader, request)]).await.pop() else { return };
             self.result(leader).add(&page.findings);
-            (first, last) = (page.next, last.min(page.offloaded));
+            first = page.next;
+            last = last.min(page.offloaded);
         }
     }
 
@@ -275,7 +280,8 @@ impl<'a> Comparison<'a> {
     /// Reads pages until every cursor has an entry or is at its end. A replica that fails loses its cursor.
     async fn refill(&mut self) {
         loop {
-            let (queue, has_messages) = (self.queue, self.has_messages);
+            let queue = self.queue;
+            let has_messages = self.has_messages;
             let empty =
                 self.cursors.iter().filter(|(_, cursor)| cursor.entries.is_empty() && cursor.next <= cursor.last);
             let request = |(node, cursor): (&NodeId, &Cursor)| {
@@ -289,7 +295,9 @@ impl<'a> Comparison<'a> {
             self.is_live_current = false;
             for (node, reply) in self.ask(requests).await {
                 let (Reply::Entries(page), Some(cursor)) = (reply, self.cursors.get_mut(&node)) else { continue };
-                (cursor.entries, cursor.next, cursor.offloaded) = (page.entries.into(), page.next, page.offloaded);
+                cursor.entries = page.entries.into();
+                cursor.next = page.next;
+                cursor.offloaded = page.offloaded;
                 self.result(node).add(&page.findings);
             }
         }
@@ -313,7 +321,8 @@ impl<'a> Comparison<'a> {
                 return false;
             };
             let Some(state) = known(&report.state) else { return false };
-            (self.live, self.is_live_current) = (state.live.iter().cloned().collect(), true);
+            self.live = state.live.iter().cloned().collect();
+            self.is_live_current = true;
         }
         any_in(&self.live)
     }

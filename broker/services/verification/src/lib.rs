@@ -54,7 +54,8 @@ impl Verification {
         let vhost = request.vhost.as_deref().or_else(|| request.queues.first().map(|_| "/"));
         vhost.map(|vhost| catalog.vhost(vhost)).transpose()?;
         let mut unknown: BTreeSet<&str> = request.queues.iter().map(String::as_str).collect();
-        let (names, mut selected) = (unknown.clone(), Vec::new());
+        let names = unknown.clone();
+        let mut selected = Vec::new();
         // A lookup by name would not find internal queues.
         for (id, queue) in catalog.queues() {
             if vhost.is_none_or(|vhost| vhost == queue.vhost) && (names.is_empty() || names.contains(&*queue.name)) {
@@ -84,9 +85,12 @@ impl Verification {
     pub async fn verify(&self, queue: QueueId, peers: &dyn Peers) -> Option<VerifiedQueue> {
         let outcome = report::verify(&ClusterReplicas { service: self, peers, queue }, queue).await?;
         let catalog = self.cluster.catalog();
-        let (found, partition) = (catalog.queue(queue)?, catalog.partition_number(queue));
+        let found = catalog.queue(queue)?;
+        let partition = catalog.partition_number(queue);
         let (replicas, differences) = outcome.rows(|node| node_name(&catalog, node));
-        let (vhost, name, index) = (found.vhost.clone(), found.name.clone(), outcome.index.map(|index| index.0));
+        let vhost = found.vhost.clone();
+        let name = found.name.clone();
+        let index = outcome.index.map(|index| index.0);
         Some(VerifiedQueue { vhost, name, partition, index, replicas, differences })
     }
 }

@@ -16,7 +16,8 @@ const DELAY: Duration = Duration::from_millis(250);
 /// Compares a queue's replicas. A failover or a rebuild can make them appear different, so a difference counts only if
 /// two consecutive comparisons under one unchanged placement find it. Returns `None` if the queue has been deleted.
 pub(crate) async fn verify(replicas: &dyn Replicas, queue: QueueId) -> Option<Outcome> {
-    let (mut outcome, mut suspected) = (Outcome::default(), None);
+    let mut outcome = Outcome::default();
+    let mut suspected = None;
     for _ in 0..ATTEMPTS {
         let placement = replicas.placement()?;
         Comparison::run(replicas, queue, &placement, &mut outcome).await;
@@ -39,7 +40,8 @@ impl Outcome {
     pub(crate) fn rows(&self, name: impl Fn(NodeId) -> String) -> (Vec<VerifiedReplica>, Vec<ReplicaDifference>) {
         let replica = |(node, result): (&NodeId, &ReplicaResult)| {
             let (state, reason) = verdict(result, self.differences.keys().any(|pair| pair.contains(node)));
-            let (repaired, damaged) = (result.repaired.len(), result.damaged.len());
+            let repaired = result.repaired.len();
+            let damaged = result.damaged.len();
             VerifiedReplica { node: name(*node), state, reason, bytes: result.bytes, repaired, damaged }
         };
         let mut replicas: Vec<_> = self.replicas.iter().map(replica).collect();

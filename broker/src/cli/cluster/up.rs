@@ -128,7 +128,8 @@ fn show_addresses(layout: &Layout, detached: bool) -> Result<(), CliError> {
         "stop:              Ctrl-C (the data is kept for the next start)".to_owned()
     });
     let listeners = |node: &Node| json!({"name": node.name, "listeners": BTreeMap::from_iter(node.uris())});
-    let (text, nodes) = (lines.join("\n"), layout.nodes.iter().map(listeners).collect::<Vec<_>>());
+    let text = lines.join("\n");
+    let nodes = layout.nodes.iter().map(listeners).collect::<Vec<_>>();
     output::show(json!({"done": true, "says": [&text], "nodes": nodes}), |_| output::say(&text))
 }
 

@@ -80,7 +80,8 @@ fn failed(error: FaultError) -> CliError {
 }
 
 pub(super) fn run(args: &super::Args, plans: Vec<Plan>) -> Result<ExitCode, CliError> {
-    let (given, runtime) = (&args.deployment, super::runtime()?);
+    let given = &args.deployment;
+    let runtime = super::runtime()?;
     let deployment = Deployment {
         here: Address { nodes: given.node.clone(), uris: given.uri.clone() },
         other: Address { nodes: given.other_node.clone(), uris: given.other_uri.clone() },

@@ -32,7 +32,8 @@ pub(super) fn show_run(report: &Report) -> Result<(), CliError> {
         ("confirms/s after recovery", rates.after.to_string()),
         ("peak memory of a node", report.most_memory.map_or_else(|| "-".to_owned(), output::bytes)),
     ];
-    let (led, leads) = (&report.roles.leader, report.leader.as_deref().unwrap_or("none"));
+    let led = &report.roles.leader;
+    let leads = report.leader.as_deref().unwrap_or("none");
     output::table(
         [&format!("{}: leader {led} before, {leads} after", report.drill), ""],
         rows.map(|(name, value)| [name.to_owned(), value]),

@@ -62,7 +62,8 @@ impl State {
     /// Why the catalog's majority or a policy cannot be kept without one of the `leaving` nodes.
     fn removal_obstacle(&self, node: NodeId, leaving: &BTreeSet<NodeId>, live: &[Process]) -> Option<String> {
         let remaining: Vec<&Node> = self.nodes.values().filter(|node| !leaving.contains(&node.id())).collect();
-        let (all, running) = (remaining.len(), remaining.iter().filter(|node| live.contains(&node.process)).count());
+        let all = remaining.len();
+        let running = remaining.iter().filter(|node| live.contains(&node.process)).count();
         if all < 2 {
             return Some("at least two nodes must remain to keep the catalog's majority".to_owned());
         }

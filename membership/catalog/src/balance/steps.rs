@@ -109,7 +109,9 @@ pub fn next_steps(state: &State, conditions: &Conditions) -> Vec<Command> {
     if !state.supports(Capability::ReplicaMoves) {
         return Vec::new();
     }
-    let (mut slots, mut abandoned, mut handovers) = (Slots::default(), Vec::new(), Vec::new());
+    let mut slots = Slots::default();
+    let mut abandoned = Vec::new();
+    let mut handovers = Vec::new();
     for (id, active) in &state.balancing.active {
         let Some(queue) = state.queue(*id) else { continue };
         slots.take(&active.step, leader_of(queue));

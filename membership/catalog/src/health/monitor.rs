@@ -134,7 +134,8 @@ impl Monitor {
         });
         for (subject, symptom) in present {
             let trend = self.trends.entry(subject).or_insert(Trend { symptom, score: 0, persists: false });
-            (trend.symptom, trend.score) = (symptom, PERSISTENCE.min(trend.score + 1));
+            trend.symptom = symptom;
+            trend.score = PERSISTENCE.min(trend.score + 1);
             trend.persists |= trend.score == PERSISTENCE;
         }
     }
@@ -211,7 +212,8 @@ impl Monitor {
             _ => false,
         };
         let finding = |(subject, trend): (&Subject, &Trend)| {
-            let ([mut node, _], mut symptom) = (subject.nodes(), trend.symptom);
+            let [mut node, _] = subject.nodes();
+            let mut symptom = trend.symptom;
             if let Some(peer) = symptom.peer_mut().filter(|peer| faults(**peer) > faults(node)) {
                 std::mem::swap(peer, &mut node);
             }

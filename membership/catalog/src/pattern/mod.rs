@@ -265,7 +265,8 @@ mod tests {
             ("^eu-^", false),
         ] {
             assert_eq!(Compiled::plain(source).is_some(), is_plain, "{source}");
-            let (pattern, expression) = (Pattern::new(source), Regex::new(source).unwrap());
+            let pattern = Pattern::new(source);
+            let expression = Regex::new(source).unwrap();
             for name in names {
                 assert_eq!(pattern.is_match(name), expression.is_match(name), "{source} {name:?}");
             }
@@ -337,7 +338,8 @@ mod tests {
 
     #[test]
     fn translated_patterns_need_version_8() {
-        let (user, vhost) = (String::new, String::new);
+        let user = String::new;
+        let vhost = String::new;
         let commands = |source: &str| {
             let permissions = crate::Permissions { read: Pattern::new(source), ..crate::Permissions::all() };
             let topics = crate::TopicPermissions::new("u", "v", "{username}", source).unwrap();

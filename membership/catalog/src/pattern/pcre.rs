@@ -143,7 +143,8 @@ impl<'a> Translator<'a> {
             ')' => {
                 let (start, was_extended) = self.open.pop().ok_or("unmatched )")?;
                 self.text.push(')');
-                (self.atom, self.is_extended) = (Some(start), was_extended);
+                self.atom = Some(start);
+                self.is_extended = was_extended;
             }
             '*' | '+' | '?' => self.repeat(&character.to_string())?,
             '{' => match self.counts() {
@@ -392,7 +393,9 @@ impl<'a> Translator<'a> {
 
     /// Translates the rest of `(?i-x)` or `(?i-x:`. Extended mode is applied here.
     fn flags(&mut self) -> Step {
-        let (mut flags, mut is_on, mut is_extended) = (String::new(), true, self.is_extended);
+        let mut flags = String::new();
+        let mut is_on = true;
+        let mut is_extended = self.is_extended;
         let end = loop {
             match self.next().ok_or("missing )")? {
                 end @ (':' | ')') => break end,

@@ -29,7 +29,8 @@ fn archiving_policies_wait_for_the_upgrade() {
 #[test]
 fn only_lasting_queues_and_the_hidden_queues_of_backups_are_archived() {
     let mut world = archiving_world();
-    let (process, live) = (process(1, 1), live(&[1, 2, 3]));
+    let process = process(1, 1);
+    let live = live(&[1, 2, 3]);
     world.ok(Command::DeclareMqttStateStream { vhost: "/".into(), process, live: live.clone() });
     world.ok(Command::DeclareCoordinatorStream { vhost: "/".into(), process, live });
     let queues = [

@@ -53,8 +53,9 @@ fn arguments_are_those_of_the_plugin() {
 #[test]
 fn a_queue_deduplicates_all_routes_through_a_deduplicating_exchange() {
     let mut world = World::of(1);
-    let (near, far, other) =
-        (world.declare(durable("near")), world.declare(durable("far")), world.declare(durable("o")));
+    let near = world.declare(durable("near"));
+    let far = world.declare(durable("far"));
+    let other = world.declare(durable("o"));
     world.ok(Command::DeclareExchange(exchange("plain", ExchangeKind::Fanout, &[])));
     world.ok(Command::Bind(to_queue("plain", "far")));
     assert!(!world.was_reported(far), "no exchange de-duplicates yet");

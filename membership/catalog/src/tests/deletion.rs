@@ -68,8 +68,11 @@ fn bound_exchange(world: &mut World, vhost: &str, kind: ExchangeKind, argument: 
         ..DeclareExchange::durable(vhost, name, kind, owner(1, 7))
     }));
     for destination in [DestinationName::Queue(name.into()), DestinationName::Exchange("amq.fanout".into())] {
-        let (vhost, exchange, routing_key) = (vhost.into(), name.into(), "key".into());
-        let (arguments, owner) = (Arguments::new(), owner(1, 7));
+        let vhost = vhost.into();
+        let exchange = name.into();
+        let routing_key = "key".into();
+        let arguments = Arguments::new();
+        let owner = owner(1, 7);
         world.ok(Command::Bind(Bind { vhost, exchange, destination, routing_key, arguments, owner }));
     }
 }
@@ -161,7 +164,9 @@ fn assert_has_everything(state: &State, name: &str) {
 fn assert_same_content(after: &State, before: &State) {
     assert!(after.policies.iter().eq(before.policies.iter()), "{:?}", after.policies);
     assert!(after.parameters.iter().eq(before.parameters.iter()), "{:?}", after.parameters);
-    let (last_queue, policies, parameters) = (before.last_queue, before.policies.clone(), before.parameters.clone());
+    let last_queue = before.last_queue;
+    let policies = before.policies.clone();
+    let parameters = before.parameters.clone();
     assert_eq!(&State { last_queue, policies, parameters, ..after.clone() }, before);
 }
 

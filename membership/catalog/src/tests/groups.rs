@@ -43,7 +43,8 @@ fn primary(world: &World) -> u64 {
 }
 
 fn elect(world: &mut World, dead: &[u64], live_ones: &[u64]) {
-    let (dead, live) = (live(dead), live(live_ones));
+    let dead = live(dead);
+    let live = live(live_ones);
     world.ok(Command::Elect { dead, live, unwilling: vec![], queues: vec![] });
 }
 

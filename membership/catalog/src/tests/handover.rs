@@ -35,7 +35,8 @@ fn next(world: &mut World, of: &[u64], limit: usize) -> usize {
 #[test]
 fn a_planned_handover_is_a_mark_until_the_leader_completes_it() {
     let (mut world, ids) = queues(1);
-    let (id, before) = (ids[0], world.of_queue(ids[0]).clone());
+    let id = ids[0];
+    let before = world.of_queue(ids[0]).clone();
     assert_eq!(before.leader, Some(process(1, 1)));
     assert_eq!(plan(&mut world, id, 2), Outcome::Planned(1));
     let now = world.of_queue(id);
@@ -187,7 +188,8 @@ fn a_departing_process_leaves_the_in_sync_sets_and_is_not_added_again() {
     for id in ids {
         if world.of_queue(id).leader == Some(process(1, 1)) { led = Some(id) } else { other = Some(id) }
     }
-    let (led, other) = (led.unwrap(), other.unwrap());
+    let led = led.unwrap();
+    let other = other.unwrap();
     assert!(world.refused(Command::Depart { process: process(1, 7) }).contains("another process"));
     world.ok(Command::Depart { process: process(1, 1) });
     assert_eq!(world.of_queue(other).isr, members(&[2, 3]));

@@ -164,7 +164,8 @@ impl World {
     }
 
     pub(super) fn change_isr(&mut self, id: QueueId, nodes: &[u64]) -> Result<Outcome, Refusal> {
-        let (epoch, version) = (self.of_queue(id).epoch, self.of_queue(id).version);
+        let epoch = self.of_queue(id).epoch;
+        let version = self.of_queue(id).version;
         self.apply(Command::ChangeIsr { queue: id, epoch, version, isr: members(nodes), trailing: BTreeSet::new() })
     }
 
@@ -173,8 +174,10 @@ impl World {
         let planned: Vec<_> =
             self.state.queues().filter(|(_, queue)| queue.handover.is_some()).map(|(id, _)| id).collect();
         for id in planned {
-            let (assignment, to) = (self.of_queue(id).clone(), self.queue(id).handover);
-            let (epoch, version) = (assignment.epoch, assignment.version);
+            let assignment = self.of_queue(id).clone();
+            let to = self.queue(id).handover;
+            let epoch = assignment.epoch;
+            let version = assignment.version;
             self.ok(Command::Handover { queue: id, epoch, version, to, live: live(of), released: true });
         }
     }

@@ -59,7 +59,8 @@ fn a_later_boot_deletes_the_transient_queues_of_the_earlier_one() {
 #[test]
 fn dropping_a_process_deletes_only_its_own_queues() {
     let mut world = World::of(3);
-    let (gone, stays) = (world.declare(local("t", 2)), world.declare(local("u", 1)));
+    let gone = world.declare(local("t", 2));
+    let stays = world.declare(local("u", 1));
     world.ok(Command::DropProcess { process: process(2, 7) });
     assert!(world.state.queue(gone).is_some());
     world.ok(Command::DropProcess { process: process(2, 1) });
@@ -117,8 +118,8 @@ fn the_last_in_sync_disk_is_replaced_by_eligible_members_or_stays() {
 #[test]
 fn a_joining_node_receives_the_missing_replicas() {
     let mut world = World::of(1);
-    let (mirrored, alone) =
-        (world.declare(DeclareQueue { live: live(&[1]), ..durable("q") }), world.declare(local("t", 1)));
+    let mirrored = world.declare(DeclareQueue { live: live(&[1]), ..durable("q") });
+    let alone = world.declare(local("t", 1));
     assert_eq!((world.shape(mirrored).as_str(), world.of_queue(mirrored).min_in_sync), ("1 [1] {1} {}", 1));
     world.ok(register(process(2, 1), 2));
     world.ok(register(process(3, 1), 3));
@@ -154,7 +155,8 @@ fn the_last_copy_is_given_up_only_with_force() {
         revision: 1,
         policies: vec![policy("p", "lost", 0, Replicas::Count(3), MinInSync::Count(1))],
     });
-    let (lost, stays) = (world.declare(durable("lost")), world.declare(durable("stays")));
+    let lost = world.declare(durable("lost"));
+    let stays = world.declare(durable("stays"));
     world.change_isr(lost, &[1]).unwrap();
     let text = world.refused(forget(1, live(&[2, 3]), false));
     assert!(text.contains("last in-sync replica of 1 queue, including 'lost'"), "{text}");

@@ -131,7 +131,8 @@ fn losing_one_partition_by_force_keeps_the_others() {
     world.ok(Command::Forget { node: NodeId(3), live: live(&[1, 2]), force: true });
     assert_eq!((world.state.partitions(id).count(), world.state.down().collect::<Vec<_>>()), (3, vec![lost]));
 
-    let (epoch, node) = (world.of_queue(lost).epoch, world.of_queue(lost).replicas[0]);
+    let epoch = world.of_queue(lost).epoch;
+    let node = world.of_queue(lost).replicas[0];
     world.ok(Command::Offer { queue: lost, epoch, process: process(node.0, 1), end: LogEnd::default() });
     world.ok(Command::ElectUnclean { queues: vec![(lost, epoch, true)], live: live(&[1, 2]), time: 1 });
     assert_eq!(world.of_queue(lost).leader, Some(process(node.0, 1)));

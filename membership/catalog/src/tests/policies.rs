@@ -58,7 +58,8 @@ fn an_older_set_of_policies_is_refused() {
 #[test]
 fn only_queues_that_new_policies_change_are_reported() {
     let mut world = World::of(3);
-    let (one, _) = (world.declare(durable("one")), world.declare(durable("two")));
+    let one = world.declare(durable("one"));
+    let _ = world.declare(durable("two"));
     apply(&mut world, 1, vec![policy("p", "one", 0, Replicas::Count(3), MinInSync::Count(3))]);
     assert_eq!(world.changes, [Change::Policies, Change::Queue(one)]);
     apply(&mut world, 2, vec![policy("p", "one", 0, Replicas::Count(3), MinInSync::Count(3))]);
@@ -119,7 +120,8 @@ fn only_a_mirror_outside_the_target_can_be_retired() {
     apply(&mut world, 1, vec![policy("p", "", 0, named(&["b", "d"]), MinInSync::Count(1))]);
     assert_eq!(world.shape(id), "1 [2 4 1 3] {1 2 3} {}");
     let retire = |world: &World, node| {
-        let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
+        let epoch = world.of_queue(id).epoch;
+        let version = world.of_queue(id).version;
         Command::Retire { queue: id, epoch, version, node: NodeId(node) }
     };
     for node in [1, 2, 4] {
@@ -141,7 +143,8 @@ fn no_move_leaves_fewer_copies_than_are_wanted() {
     apply(&mut world, 2, vec![policy("p", "", 0, named(&["c", "a"]), MinInSync::Count(1))]);
     assert_eq!(world.shape(id), "1 [1 3 2] {1 2} {}");
     assert_eq!(step(&mut world, &[1, 2, 3]), [""; 0]);
-    let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
+    let epoch = world.of_queue(id).epoch;
+    let version = world.of_queue(id).version;
     let text = world.refused(Command::Retire { queue: id, epoch, version, node: NodeId(2) });
     assert!(text.contains("cannot leave"), "{text}");
     world.change_isr(id, &[1, 2, 3]).unwrap();
@@ -220,7 +223,8 @@ fn a_policy_for_one_type_of_queues_leaves_the_others_alone() {
 fn a_policy_can_exclude_names_with_look_ahead() {
     let mut world = World::of(3);
     apply(&mut world, 1, vec![policy("ha-all", "^(?!tmp\\.).*", 0, Replicas::All, MinInSync::Count(1))]);
-    let (kept, other) = (world.declare(durable("orders")), world.declare(durable("tmp.x")));
+    let kept = world.declare(durable("orders"));
+    let other = world.declare(durable("tmp.x"));
     assert_eq!((policy_of(&world, kept), policy_of(&world, other)), ("ha-all", "-"));
 }
 
@@ -290,7 +294,8 @@ fn topology_rules_grow_quorum_queues_and_apply_from_version_nine() {
     world.ok(Command::RaiseVersion { to: 8 });
     let arguments = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
     let quorum = |name| DeclareQueue { arguments: arguments.clone(), ..durable(name) };
-    let (old, classic) = (world.declare(quorum("old")), world.declare(durable("classic")));
+    let old = world.declare(quorum("old"));
+    let classic = world.declare(durable("classic"));
     let rules = |min_quorum_replicas| TopologyRules { min_quorum_replicas, ..Default::default() }.command();
     world.ok(rules(4));
     assert_eq!(world.queue(old).target.len(), 3);

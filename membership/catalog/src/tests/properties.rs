@@ -75,7 +75,8 @@ impl Observed {
     fn commands(&mut self, step: &Step) -> Vec<Command> {
         let node = |n: u8| NodeId(n.into());
         let current = |n: u8| self.state.node(node(n)).map_or(process(n.into(), 1), |known| known.process);
-        let (vhost, exchange) = ("/".to_owned(), |n: u8| if n == 0 { "amq.topic".to_owned() } else { format!("x{n}") });
+        let vhost = "/".to_owned();
+        let exchange = |n: u8| if n == 0 { "amq.topic".to_owned() } else { format!("x{n}") };
         self.runs += 1;
         match *step {
             Step::Declare { name, kind, on, live } => {
@@ -138,7 +139,9 @@ impl Observed {
             }],
             Step::Move { queue, to, live, resign, released } => {
                 let Some((queue, found)) = self.pick(queue) else { return vec![] };
-                let (epoch, version, live) = (found.assignment.epoch, found.assignment.version, self.processes(live));
+                let epoch = found.assignment.epoch;
+                let version = found.assignment.version;
+                let live = self.processes(live);
                 vec![if resign {
                     Command::Resign { queue, epoch, version, live, released }
                 } else {
@@ -194,7 +197,8 @@ impl Observed {
                 self.complete.remove(&id);
                 continue;
             };
-            let (was, is) = (&old.assignment, &new.assignment);
+            let was = &old.assignment;
+            let is = &new.assignment;
             assert_eq!(was != is, is_reported(id), "{id} by {command:?}");
             if was != is {
                 assert!(is.version > was.version && is.epoch >= was.epoch, "{was:?} -> {is:?}");

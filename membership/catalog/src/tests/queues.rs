@@ -31,7 +31,9 @@ fn a_conditional_deletion_fails_after_any_change() {
     let id = world.declare(durable("q"));
     let now = world.of_queue(id);
     let closed = Command::DeleteQueue { queue: id, compared: Some((now.epoch, now.version)) };
-    let (epoch, version, isr) = (now.epoch, now.version, now.isr.clone());
+    let epoch = now.epoch;
+    let version = now.version;
+    let isr = now.isr.clone();
     world.ok(Command::ChangeIsr { queue: id, epoch, version, isr, trailing: BTreeSet::new() });
     assert!(world.refused(closed.clone()).contains("has changed"), "any change ends it, also one that changes nothing");
     assert!(world.state.queue(id).is_some());
@@ -158,7 +160,8 @@ fn a_quorum_queue_is_durable_and_shared() {
     }
     let once = policy("p", "", 0, Replicas::Count(3), MinInSync::Count(1));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![once] });
-    let (quorum, classic) = (world.declare(quorum), world.declare(durable("classic")));
+    let quorum = world.declare(quorum);
+    let classic = world.declare(durable("classic"));
     assert_eq!((world.of_queue(quorum).min_in_sync, world.of_queue(classic).min_in_sync), (2, 1));
 }
 

@@ -16,7 +16,8 @@ fn world() -> World {
 fn a_repetition_has_the_first_result_and_no_effect() {
     let mut world = world();
     let user = || Command::PutUser { name: "u".into(), password_hash: String::new(), tags: Vec::new() };
-    let (delete_user, put_vhost) = (Command::DeleteUser { name: "u".into() }, Command::PutVhost { name: "v".into() });
+    let delete_user = Command::DeleteUser { name: "u".into() };
+    let put_vhost = Command::PutVhost { name: "v".into() };
     let commands = [
         delete_user.clone(),
         world.state.if_unchanged(&Subject::Users, user()),

@@ -30,7 +30,8 @@ fn sync(world: &mut World, queue: QueueId, on: bool, live: &[Process]) -> Outcom
 }
 
 fn join(world: &mut World, id: QueueId, isr: BTreeSet<Member>) {
-    let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
+    let epoch = world.of_queue(id).epoch;
+    let version = world.of_queue(id).version;
     world.ok(Command::ChangeIsr { queue: id, epoch, version, isr, trailing: BTreeSet::new() });
 }
 

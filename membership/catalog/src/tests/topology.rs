@@ -117,7 +117,8 @@ fn binding_is_idempotent() {
 #[test]
 fn deleting_a_queue_removes_only_its_bindings() {
     let mut world = World::of(1);
-    let (gone, stays) = (world.declare(durable("gone")), world.declare(durable("stays")));
+    let gone = world.declare(durable("gone"));
+    let stays = world.declare(durable("stays"));
     for key in ["1", "2"] {
         world.ok(Command::Bind(bind("amq.topic", "gone", key)));
         world.ok(Command::Bind(bind("amq.topic", "stays", key)));

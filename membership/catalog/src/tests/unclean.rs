@@ -37,13 +37,16 @@ fn trailing(fail_back: FailBack) -> (World, QueueId) {
 
 impl World {
     fn trail(&mut self, id: QueueId, isr: &[u64], trailing: &[u64]) {
-        let (epoch, version) = (self.of_queue(id).epoch, self.of_queue(id).version);
-        let (isr, trailing) = (members(isr), members(trailing));
+        let epoch = self.of_queue(id).epoch;
+        let version = self.of_queue(id).version;
+        let isr = members(isr);
+        let trailing = members(trailing);
         self.ok(Command::ChangeIsr { queue: id, epoch, version, isr, trailing });
     }
 
     fn offer(&mut self, id: QueueId, node: u64, end: (u64, u64)) {
-        let (epoch, process) = (self.of_queue(id).epoch, process(node, 1));
+        let epoch = self.of_queue(id).epoch;
+        let process = process(node, 1);
         let last = Position { epoch: Epoch(end.0), index: Index(end.1) };
         let end = LogEnd { last, kept: Offset(end.1), next: Offset(1 << 32) };
         self.ok(Command::Offer { queue: id, epoch, process, end });
@@ -134,7 +137,8 @@ fn a_last_resort_election_waits_for_its_timeout() {
     }));
     world.ok(Command::ApplyPolicies { revision: 1, policies: vec![last] });
     let id = world.declare(durable("p1"));
-    let (leader, other) = (world.of_queue(id).replicas[0].0, world.of_queue(id).replicas[1].0);
+    let leader = world.of_queue(id).replicas[0].0;
+    let other = world.of_queue(id).replicas[1].0;
     world.change_isr(id, &[leader]).unwrap();
     world.elect(&live(&[leader]), &live(&[other]));
     world.offer(id, other, (1, 4));
@@ -327,7 +331,8 @@ fn an_operator_may_let_any_replica_lead() {
     let id = world.declare(durable("q"));
     let leader = world.of_queue(id).leader.unwrap();
     let force = |world: &World| {
-        let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
+        let epoch = world.of_queue(id).epoch;
+        let version = world.of_queue(id).version;
         Command::ForceElection { queue: id, epoch, version }
     };
     let early = force(&world);

@@ -33,7 +33,8 @@ fn the_layout_of_snapshots_changes_with_the_version() {
     world.ok(Command::RaiseVersion { to: 1 });
     let id = world.declare(durable("q"));
     world.elect(&live(&[1, 2, 3]), &[]);
-    let (epoch, version) = (world.of_queue(id).epoch, world.of_queue(id).version);
+    let epoch = world.of_queue(id).epoch;
+    let version = world.of_queue(id).version;
     world.ok(Command::ForceElection { queue: id, epoch, version });
     let second = snapshot::encode(&world.state).unwrap();
     assert_eq!(second[0], 2);
@@ -144,7 +145,8 @@ fn the_argument_decides_about_groups_and_a_policy_raises_partitions() {
     world.ok(Command::RaiseVersion { to: 8 });
     let mut declare = durable("own");
     declare.arguments.insert("x-message-groups".into(), Value::Bool(false));
-    let (own, plain) = (world.declare(declare), world.declare(durable("plain")));
+    let own = world.declare(declare);
+    let plain = world.declare(durable("plain"));
     let distribution =
         Distribution { message_groups: Some(true), group_key: Some(GroupKey::RoutingKey), partitions: None };
     let policy = Policy { distribution, ..policy("p", "", 0, Replicas::Count(3), MinInSync::Majority) };

@@ -111,7 +111,8 @@ proptest! {
         }
         for body in bodies {
             let body = Bytes::from(body);
-            let (ack, properties) = (basic::GetOk { delivery_tag: 3, ..Default::default() }, Bytes::from_static(&[0x10, 0, 2]));
+            let ack = basic::GetOk { delivery_tag: 3, ..Default::default() };
+            let properties = Bytes::from_static(&[0x10, 0, 2]);
             out.content(9, &ack, &properties, &body, frame_max);
             expected.push(Frame { channel: 9, payload: Payload::Method(ack.into()) });
             let header = ContentHeader { class: 60, body_size: body.len() as u64, properties };
@@ -197,7 +198,9 @@ fn whole_publishes_equal_their_frames_whichever_byte_is_damaged() {
         out.publish(1, &publish, &Bytes::from_static(&[0, 0]), &vec![7; size].into(), 40);
     }
     let read = |bytes: &[u8], cut: usize, combines: bool| {
-        let (mut reader, mut frames, mut combined) = (FrameReader::new(40), Vec::new(), 0);
+        let mut reader = FrameReader::new(40);
+        let mut frames = Vec::new();
+        let mut combined = 0;
         for part in bytes.chunks(cut) {
             reader.buffer().put_slice(part);
             while frames.last().is_none_or(Result::is_ok) {

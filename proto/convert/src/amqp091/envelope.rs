@@ -16,7 +16,9 @@ pub(super) const FILTER_VALUE: &str = "x-stream-filter-value";
 pub fn envelope(properties: &Bytes) -> Envelope {
     let Ok(parsed) = Properties::parse(properties) else { return Envelope::default() };
     // Most headers are the application's own, so one pass decides whether any lookup is needed.
-    let (headers, mut has_group, mut has_annotations) = (parsed.headers(), false, false);
+    let headers = parsed.headers();
+    let mut has_group = false;
+    let mut has_annotations = false;
     for name in headers.iter().flat_map(FieldTable::names).filter(|name| name.starts_with(b"x-")) {
         *(if name == GROUP_HEADER.as_bytes() { &mut has_group } else { &mut has_annotations }) = true;
     }

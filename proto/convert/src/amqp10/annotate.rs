@@ -68,14 +68,16 @@ fn in_headers(properties: &Bytes, annotations: &[(&[u8], Value<'_>)]) -> Option<
     let builder = Properties::parse(properties).ok()?.to_builder();
     let convertible =
         annotations.iter().filter_map(|annotation| super::table([*annotation].into_iter())?.iter().next());
-    let (old, added) = (builder.headers.clone().unwrap_or_default(), convertible.collect::<FieldTable>());
+    let old = builder.headers.clone().unwrap_or_default();
+    let added = convertible.collect::<FieldTable>();
     let kept = old.iter().filter(|(name, _)| added.names().all(|added| added != name));
     let changed = PropertiesBuilder { headers: Some(kept.chain(added.iter()).collect()), ..builder }.encode();
     (changed.len() <= MAX_HEADERS).then(|| mark::carry_over(properties, changed))
 }
 
 pub(super) fn in_sections(message: &[u8], annotations: &[(&[u8], Value<'_>)]) -> Option<Bytes> {
-    let (sections, mut out) = (Sections::parse_head(message).ok()?, BytesMut::new());
+    let sections = Sections::parse_head(message).ok()?;
+    let mut out = BytesMut::new();
     encode::descriptor(&mut out, section::HEADER);
     Value::List(sections.header).encode(&mut out);
     encode::descriptor(&mut out, section::MESSAGE_ANNOTATIONS);

@@ -119,8 +119,8 @@ fn encode_own_head(message: &Message, sections: &Sections<'_>, delivered: Delive
 fn encode_viewed_head(message: &Message, delivered: Delivered, out: &mut BytesMut) {
     let sections = Sections::parse(&message.body).unwrap_or_default();
     let headers_of = |view: &Bytes| Properties::parse(view).ok().and_then(|it| it.headers()).unwrap_or_default();
-    let (before, after) =
-        (headers_of(&super::view(&message.body, &sections)), distinct(&headers_of(&message.properties)));
+    let before = headers_of(&super::view(&message.body, &sections));
+    let after = distinct(&headers_of(&message.properties));
     let is_changed = |name: &[u8]| {
         let value = |headers: &FieldTable| headers.iter().find(|(own, _)| own == name).map(|(_, value)| value);
         value(&before) != value(&after)

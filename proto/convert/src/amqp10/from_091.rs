@@ -35,7 +35,8 @@ pub(super) fn encode_head(message: &Message, delivered: Delivered, out: &mut Byt
     let headers = properties.headers.as_ref().map(distinct).unwrap_or_default();
     let ttl = properties.expiration.as_ref().and_then(|ttl| std::str::from_utf8(ttl).ok()?.parse::<u64>().ok());
     let ttl = ttl.map_or(Value::Null, |ttl| Value::U32(ttl.try_into().unwrap_or(u32::MAX)));
-    let (durable, priority) = (properties.delivery_mode == Some(2), properties.priority.map_or(Value::Null, Value::U8));
+    let durable = properties.delivery_mode == Some(2);
+    let priority = properties.priority.map_or(Value::Null, Value::U8);
     let has_deaths = deaths::are_in(&headers);
     delivered.encode_header(out, [Value::Bool(durable), priority, ttl], has_deaths);
     annotations(out, message, delivered, (&headers, has_deaths), properties.kind.as_deref());
@@ -57,7 +58,8 @@ pub(super) fn encode_head(message: &Message, delivered: Delivered, out: &mut Byt
 
 /// Whether these bytes are valid body sections of one kind, which a footer may follow.
 fn is_body(bytes: &[u8]) -> bool {
-    let (mut rest, mut kind) = (bytes, None);
+    let mut rest = bytes;
+    let mut kind = None;
     while let Ok((descriptor, value)) = Value::take_described(&mut rest) {
         let is_valid = match (section::code_of(descriptor), value) {
             (code @ section::DATA, Value::Binary(_))

@@ -22,7 +22,8 @@ pub fn message(batch: &Batch, max_timestamp: i64, stream: &str) -> Message {
         ..Envelope::default()
     };
     if let Ok(producer) = u64::try_from(batch.producer_id()) {
-        let (epoch, sequence) = (batch.producer_epoch() as u64, batch.base_sequence() as u64);
+        let epoch = batch.producer_epoch() as u64;
+        let sequence = batch.base_sequence() as u64;
         envelope.annotations.sender.producer = Some(Producer::numbered(producer, epoch, sequence));
         envelope.transaction = batch.is_transactional().then_some(Transactional { producer, epoch, part: Part::Data });
     }

@@ -37,7 +37,9 @@ fn header_value(records: &RecordSet, value: Option<&[u8]>) -> Value {
 pub fn to_amqp(records: &RecordSet, record: &Record<'_>) -> (Bytes, Bytes) {
     let timestamp = u64::try_from(record.timestamp).ok().map(|millis| millis / 1_000);
     let mut builder = PropertiesBuilder { delivery_mode: Some(2), timestamp, ..PropertiesBuilder::default() };
-    let (mut headers, mut room, mut dropped) = (Vec::new(), MAX_HEADERS, 0);
+    let mut headers = Vec::new();
+    let mut room = MAX_HEADERS;
+    let mut dropped = 0;
     let key = record.key.map(|key| (KEY.as_bytes(), Some(key)));
     // A header with the name of the key would give the record another key in other protocols.
     let own = record.headers.clone().filter(|(name, _)| key.is_none() || *name != KEY.as_bytes());
@@ -66,7 +68,8 @@ pub fn to_amqp(records: &RecordSet, record: &Record<'_>) -> (Bytes, Bytes) {
 pub(super) fn push(batch: &mut Builder, offset_delta: u32, timestamp: i64, message: &Message) {
     let mut properties = Properties::parse(&message.properties).map(|parsed| parsed.to_builder()).unwrap_or_default();
     let fields: Vec<_> = properties.headers.iter().flat_map(FieldTable::iter).collect();
-    let (key, is_tombstone) = (keys::key(message), keys::is_tombstone(message));
+    let key = keys::key(message);
+    let is_tombstone = keys::is_tombstone(message);
     let value = (!is_tombstone).then_some(&message.body[..]);
     let own = fields.iter().filter(|(name, _)| name != KEY && !(is_tombstone && name == TOMBSTONE));
     // Kafka clients decode a name as UTF-8.

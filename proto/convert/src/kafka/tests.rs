@@ -10,7 +10,8 @@ use super::*;
 type Seen = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
 fn read(records: &Records) -> Vec<Seen> {
-    let (mut bytes, mut seen) = (Bytes::from(records.0.concat()), Vec::new());
+    let mut bytes = Bytes::from(records.0.concat());
+    let mut seen = Vec::new();
     let own = |part: Option<&[u8]>| part.map(<[u8]>::to_vec);
     while !bytes.is_empty() {
         let batch = Batch::split(&mut bytes).unwrap();
@@ -94,7 +95,8 @@ fn compaction_sees_keys_and_tombstones() {
 
 #[test]
 fn an_unreadable_batch_is_an_error_and_is_left_out() {
-    let (mut served, broken) = (Served::new(0), Message { body: "not a batch".into(), ..stored() });
+    let mut served = Served::new(0);
+    let broken = Message { body: "not a batch".into(), ..stored() };
     assert!(served.push(0, 0, broken, &mut BytesMut::new()).is_err());
     assert_eq!(served.size(), 0);
 }

@@ -32,7 +32,8 @@ fn properties(exchange: &[u8], parsed: &Properties) -> Vec<u8> {
         Property::ContentType(content_type).encode(&mut out);
     }
     // A repeated Correlation Data or Response Topic would be a protocol error.
-    let (mut has_correlation, mut has_response_topic) = (false, false);
+    let mut has_correlation = false;
+    let mut has_response_topic = false;
     if let Some(id) = parsed.correlation_id() {
         Property::CorrelationData(&id).encode(&mut out);
         has_correlation = true;

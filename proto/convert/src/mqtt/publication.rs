@@ -93,7 +93,8 @@ impl<'a> Publication<'a> {
     #[inline]
     #[must_use]
     pub fn parse(mut encoded: &'a [u8]) -> Option<Self> {
-        let (flags, publisher) = (encoded.try_get_u8().ok()?, encoded.try_get_u64().ok()?);
+        let flags = encoded.try_get_u8().ok()?;
+        let publisher = encoded.try_get_u64().ok()?;
         let expiry = match flags & EXPIRES {
             0 => None,
             _ => Some(Expiry { seconds: encoded.try_get_u32().ok()?, since: encoded.try_get_u64().ok()? }),
@@ -102,7 +103,8 @@ impl<'a> Publication<'a> {
         let topic = std::str::from_utf8(encoded.split_off(..usize::from(length))?).ok()?;
         let length = encoded.try_get_u32().ok()?;
         let properties = encoded.split_off(..length as usize)?;
-        let (qos, retain) = ((flags & QOS).min(2), flags & RETAIN != 0);
+        let qos = (flags & QOS).min(2);
+        let retain = flags & RETAIN != 0;
         Some(Self { topic, qos, retain, publisher, expiry, properties, payload: encoded })
     }
 }

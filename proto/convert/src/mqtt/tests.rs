@@ -88,7 +88,8 @@ fn properties_become_those_of_amqp() {
 
 #[test]
 fn the_view_fits_into_a_frame() {
-    let (topic, value) = ("t".repeat(65_535), "v".repeat(65_535));
+    let topic = "t".repeat(65_535);
+    let value = "v".repeat(65_535);
     let properties = encoded(&[Property::User("a", &value), Property::User("b", "small")]);
     let message = stored(&Publication { topic: &topic, properties: &properties, ..Default::default() });
     assert_eq!(builder(&message).headers.unwrap().names().collect::<Vec<_>>(), [b"b", TOPIC.as_bytes()]);

@@ -211,7 +211,8 @@ fn amqp10() -> impl Strategy<Value = Message> {
         nullable(prop_oneof![string(text()), binary(), number, uuid])
     };
     let time = || nullable(any::<i64>().prop_map(|time| Encoded::new(&Value::Timestamp(time))));
-    let (name, kind) = (|| nullable(string(text())), || nullable(symbol()));
+    let name = || nullable(string(text()));
+    let kind = || nullable(symbol());
     let properties =
         vec![id(), nullable(binary()), name(), name(), name(), id(), kind(), kind(), time(), time(), name()];
     let header = any::<(Option<bool>, Option<u8>, Option<u32>)>()

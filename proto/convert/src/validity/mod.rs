@@ -79,7 +79,8 @@ fn read_as_mqtt(message: &Message) {
     let string = |text: &str| assert!(!text.chars().any(|it| it.is_control() || it == '\u{ffff}'), "{text:?}");
     let topic = |name: &str| (string(name), assert!(!name.is_empty() && !name.contains(['+', '#']))).0;
     topic(publication.topic);
-    let (mut again, mut singles) = (Vec::new(), Vec::new());
+    let mut again = Vec::new();
+    let mut singles = Vec::new();
     for property in PropertyIter::new(publication.properties) {
         property.encode(&mut again);
         match property {

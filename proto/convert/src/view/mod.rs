@@ -94,7 +94,9 @@ impl Generated {
     #[must_use]
     pub fn encode(self) -> Bytes {
         let Self { headers, content_type, kind, correlation_id, timestamp, is_persistent } = self;
-        let (headers, delivery_mode, unset) = (Some(headers), is_persistent.then_some(2), PropertiesBuilder::default());
+        let headers = Some(headers);
+        let delivery_mode = is_persistent.then_some(2);
+        let unset = PropertiesBuilder::default();
         PropertiesBuilder { headers, content_type, kind, correlation_id, timestamp, delivery_mode, ..unset }.encode()
     }
 }

@@ -45,7 +45,11 @@ pub fn read(headers: &FieldTable) -> Option<Origin> {
     let text = headers.get(HEADER)?;
     let mut numbers = text.as_str()?.split('-').map(|number| u64::from_str_radix(number, 16).ok());
     let mut next = || numbers.next().flatten();
-    let (cluster, name, queue, offset, floor) = (next()?, next()?, next()?, next()?, next()?);
+    let cluster = next()?;
+    let name = next()?;
+    let queue = next()?;
+    let offset = next()?;
+    let floor = next()?;
     // Sequences count from 1.
     let sequence = offset.checked_add(1)?;
     let queue = RemoteQueue { cluster, name, queue };

@@ -50,13 +50,16 @@ impl Batch {
         let is_plain = self.producer_id() == -1 && !self.is_transactional() && !self.is_control();
         require(is_plain, "a copied batch must not have a producer or belong to a transaction")?;
         require(self.count() > 0 && self.0.len() > HEADER_SIZE, "the batch is empty")?;
-        let (mut max_timestamp, mut count, mut previous) = (-1, 0i64, None);
+        let mut max_timestamp = -1;
+        let mut count = 0i64;
+        let mut previous = None;
         for record in self.records()?.iter() {
             let record = record?;
             require(previous < Some(record.offset_delta), "the offset deltas do not ascend")?;
             let is_within = i64::from(record.offset_delta) <= self.last_offset_delta().into();
             require(is_within, "an offset delta exceeds the last offset delta")?;
-            (max_timestamp, previous) = (max_timestamp.max(record.timestamp), Some(record.offset_delta));
+            max_timestamp = max_timestamp.max(record.timestamp);
+            previous = Some(record.offset_delta);
             count += 1;
         }
         require(count == self.count().into(), "the record count does not match the records")?;

@@ -213,7 +213,8 @@ impl Batch {
         require(is_idempotent || !self.is_transactional(), "a transactional batch needs a producer ID")?;
         let has_sequence = self.base_sequence() >= 0 && self.producer_epoch() >= 0;
         require(has_sequence || !is_idempotent, "a producer ID needs an epoch and a sequence number")?;
-        let (records, mut count) = (self.records_within(limit)?, 0);
+        let records = self.records_within(limit)?;
+        let mut count = 0;
         let mut summary =
             Summary { max_timestamp: -1, min_timestamp: None, lacks_key: false, size: records.bytes.len() };
         for record in records.iter() {
@@ -263,7 +264,8 @@ impl Batch {
     /// # Errors
     /// The records cannot be read.
     pub fn retain(&self, mut keep: impl FnMut(&Record<'_>) -> bool) -> Result<Option<Self>, BatchError> {
-        let (mut kept, mut count) = (Vec::new(), 0i32);
+        let mut kept = Vec::new();
+        let mut count = 0i32;
         for record in self.records()?.iter() {
             let record = record?;
             if keep(&record) {

@@ -70,7 +70,8 @@ fn record<'a>(input: &mut &'a [u8], base_timestamp: i64, log_append_time: Option
     let _attributes = fields.split_off_first()?;
     let timestamp = log_append_time.unwrap_or(base_timestamp.wrapping_add(varint(&mut fields, LONG)?));
     let offset_delta = varint(&mut fields, INT)?.try_into().ok()?;
-    let (key, value) = (nullable(&mut fields)?, nullable(&mut fields)?);
+    let key = nullable(&mut fields)?;
+    let value = nullable(&mut fields)?;
     let header_count = usize::try_from(varint(&mut fields, INT)?).ok()?;
     let mut headers = Headers(fields);
     for _ in 0..header_count {

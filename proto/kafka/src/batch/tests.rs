@@ -29,7 +29,9 @@ fn records_keep_nulls_repeated_headers_and_unordered_timestamps() {
         let set = batch.records().unwrap();
         let records: Vec<_> = set.iter().map(Result::unwrap).collect();
         let fields: Vec<_> = records.iter().map(|record| (record.timestamp, record.key, record.value)).collect();
-        let (a, one, empty) = (Some(&b"a"[..]), Some(&b"one"[..]), Some(&b""[..]));
+        let a = Some(&b"a"[..]);
+        let one = Some(&b"one"[..]);
+        let empty = Some(&b""[..]);
         assert_eq!(fields, [(1_000, a, one), (3_000, None, empty), (500, empty, None)]);
         assert_eq!(records[0].headers.clone().collect::<Vec<_>>(), [(&b"h"[..], Some(&b"1"[..])), (b"h", None)]);
     }
@@ -68,7 +70,8 @@ fn another_codec_changes_neither_the_records_nor_the_producer() {
 
 #[test]
 fn a_higher_level_makes_a_batch_smaller() {
-    let (mut builder, mut random) = (Builder::new(0), SmallRng::seed_from_u64(1));
+    let mut builder = Builder::new(0);
+    let mut random = SmallRng::seed_from_u64(1);
     for delta in 0..2_000 {
         let value = format!("customer {} has ordered item {}", random.random_range(0..50), random.random_range(0..50));
         builder.push(delta, 0, None, Some(value.as_bytes()), &[]);
@@ -113,7 +116,8 @@ fn invalid_batches_are_rejected() {
 #[test]
 fn mutated_batches_never_panic_and_valid_ones_can_be_rewritten() {
     let mut random = SmallRng::seed_from_u64(1);
-    let (samples, mut valid) = (Compression::ALL.map(sample), 0);
+    let samples = Compression::ALL.map(sample);
+    let mut valid = 0;
     for round in 0..3_000 {
         let mut bytes = samples[round % samples.len()].0.to_vec();
         for _ in 0..random.random_range(1..4) {

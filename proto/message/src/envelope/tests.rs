@@ -42,7 +42,8 @@ prop_compose! {
         (sender, (delivery_time, is_late, is_routed), client) in (sender(), any::<(Option<u64>, bool, bool)>(), of(bytes(9))),
         (max_timestamp, transaction) in (any::<Option<u64>>(), of((any::<(u64, u64)>(), 0..3u64))),
     ) -> Envelope {
-        let (schedule, notify) = (schedule.map(ScheduleCommand::from_code), notify.map(|check_after| Notify { check_after }));
+        let schedule = schedule.map(ScheduleCommand::from_code);
+        let notify = notify.map(|check_after| Notify { check_after });
         let annotations = Annotations {
             delay, schedule, deduplication_value, deduplication_ttl, notify, filter_value, delivery_time, client, is_late,
             is_routed, sender,

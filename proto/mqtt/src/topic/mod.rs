@@ -43,7 +43,8 @@ pub enum TopicError {
 
 /// Applies the rules that names and filters have in common, and returns whether the text contains a wildcard.
 fn check(text: &str) -> Result<bool, TopicError> {
-    let (mut levels, mut has_wildcard) = (1, false);
+    let mut levels = 1;
+    let mut has_wildcard = false;
     for byte in text.bytes() {
         match byte {
             0 => return Err(TopicError::Null),

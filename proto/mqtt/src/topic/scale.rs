@@ -16,7 +16,8 @@ fn filter(device: usize) -> String {
 fn match_time(tree: &TopicTree<usize>, devices: usize) -> f64 {
     let topic = |device| format!("site/{}/device/{device}/command/set", device % 100);
     let topics: Vec<String> = (0..MATCHES).map(|nth| topic(nth * 7_919 % devices)).collect();
-    let (start, mut found) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut found = 0;
     for topic in &topics {
         tree.for_matching_filters(black_box(topic), |_| found += 1);
     }
@@ -32,11 +33,13 @@ fn matching_among_a_million_subscriptions() {
     println!("| ---: | ---: | ---: | ---: |");
     for devices in [1_000, 100_000, 1_000_000] {
         let filters: Vec<String> = (0..devices).map(filter).collect();
-        let (start, mut tree) = (Instant::now(), TopicTree::default());
+        let start = Instant::now();
+        let mut tree = TopicTree::default();
         filters.iter().zip(0..).for_each(|(filter, device)| _ = tree.insert(filter, device));
         let subscribe = start.elapsed().as_nanos() as f64 / devices as f64;
         tree.insert("site/+/device/+/command/#", devices);
-        let (few, all) = (match_time(&tree, 1_000), match_time(&tree, devices));
+        let few = match_time(&tree, 1_000);
+        let all = match_time(&tree, devices);
         println!("| {devices} | {subscribe:.0} ns | {few:.0} ns | {all:.0} ns |");
     }
 }

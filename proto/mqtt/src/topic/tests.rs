@@ -6,7 +6,8 @@ use super::*;
 
 #[test]
 fn invalid_names_and_filters_are_rejected_with_their_reason() {
-    let (deep, long) = ("/".repeat(MAX_LEVELS), "a".repeat(65_536));
+    let deep = "/".repeat(MAX_LEVELS);
+    let long = "a".repeat(65_536);
     for (text, error) in [
         ("", TopicError::Empty),
         ("a\0", TopicError::Null),
@@ -92,7 +93,8 @@ proptest! {
         [topics, removed_topics] in sets("([a$]?/){0,3}[ab$]/?"),
     ) {
         let filters: BTreeSet<_> = filters.into_iter().filter(|filter| check_filter(filter).is_ok()).collect();
-        let (by_filter, by_topic) = (tree_of(&filters, &removed_filters), tree_of(&topics, &removed_topics));
+        let by_filter = tree_of(&filters, &removed_filters);
+        let by_topic = tree_of(&topics, &removed_topics);
         for topic in &topics {
             let mut found = Vec::new();
             by_filter.for_matching_filters(topic, |filter| found.push(*filter));

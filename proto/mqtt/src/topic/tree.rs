@@ -75,7 +75,8 @@ impl<T> TopicTree<T> {
 
     /// Removes a key and the nodes that only it needed, and returns its value.
     pub fn remove(&mut self, key: &str) -> Option<T> {
-        let (mut at, mut path) = (ROOT, SmallVec::<[_; 8]>::new());
+        let mut at = ROOT;
+        let mut path = SmallVec::<[_; 8]>::new();
         for level in key.split('/') {
             path.push((at, level));
             at = *self.node(at).children.get(level)?;
@@ -136,7 +137,8 @@ impl<T> TopicTree<T> {
 
     /// Visits each key and its value, in no particular order.
     pub fn for_each<'a>(&'a self, mut visit: impl FnMut(&str, &'a T)) {
-        let (mut key, mut path) = (String::new(), vec![(0, self.root.children.iter())]);
+        let mut key = String::new();
+        let mut path = vec![(0, self.root.children.iter())];
         while let Some((prefix, children)) = path.last_mut() {
             let Some((level, child)) = children.next() else {
                 path.pop();

@@ -84,7 +84,8 @@ async fn keys_round_trip_and_foreign_keys_are_ignored() {
 
 #[tokio::test]
 async fn uncached_reads_share_a_listing_but_notice_a_lost_object() {
-    let (bucket, mut keys) = (Bucket::in_memory(), Vec::new());
+    let bucket = Bucket::in_memory();
+    let mut keys = Vec::new();
     for index in 1..=20 {
         keys.push(upload(&bucket, index..=index, 1).await);
     }
@@ -118,13 +119,15 @@ async fn large_entries_share_their_buffers_with_the_object_and_the_cache() {
     let mut builder = ObjectBuilder::new(QUEUE, WRITER, Index(1));
     builder.push_verified(&entries[1]).unwrap_err();
     entries.iter().for_each(|entry| builder.push_verified(entry).unwrap());
-    let (object, directory) = (builder.finish().unwrap(), TempDir::new().unwrap());
+    let object = builder.finish().unwrap();
+    let directory = TempDir::new().unwrap();
     assert!(object.parts.iter().any(|part| part.as_ptr() == entries[5].as_ptr()));
     for bucket in [Bucket::in_memory(), in_directory(directory.path())] {
         bucket.put_entries(object.clone()).await.unwrap();
         let run = Run { writer: WRITER, first: Index(1), last: object.key.last };
         let read = async || bucket.read_entries(QUEUE, run, run.first, usize::MAX).await.unwrap();
-        let (first, second) = (read().await, read().await);
+        let first = read().await;
+        let second = read().await;
         assert!(first == entries);
         assert_eq!([0, 5].map(|nth| first[nth].as_ptr() == second[nth].as_ptr()), [false, true]);
     }
@@ -142,7 +145,8 @@ async fn reads_use_at_most_half_of_a_small_pool() {
 
 #[tokio::test]
 async fn an_entry_may_exceed_the_cache() {
-    let (bucket, size) = (Bucket::in_memory(), cache::MAX_BYTES as usize + 1);
+    let bucket = Bucket::in_memory();
+    let size = cache::MAX_BYTES as usize + 1;
     upload(&bucket, 1..=1, size).await;
     read(&bucket, 1..=1, size, 1).await.unwrap();
 }
@@ -153,7 +157,8 @@ async fn every_changed_byte_and_truncation_is_damage_and_is_not_cached() {
     let path = directory.path().join(upload(&in_directory(directory.path()), 1..=2, 3).await);
     let intact = std::fs::read(&path).unwrap();
     for nth in 0..intact.len() {
-        let (bucket, mut changed) = (in_directory(directory.path()), intact.clone());
+        let bucket = in_directory(directory.path());
+        let mut changed = intact.clone();
         changed[nth] ^= 1;
         for contents in [&changed, &intact[..nth]] {
             std::fs::write(&path, contents).unwrap();
@@ -167,7 +172,8 @@ async fn every_changed_byte_and_truncation_is_damage_and_is_not_cached() {
 
 #[tokio::test]
 async fn an_overlapping_object_replaces_a_damaged_or_missing_one() {
-    let (bucket, size) = (Bucket::in_memory(), 40_000);
+    let bucket = Bucket::in_memory();
+    let size = 40_000;
     let short = upload(&bucket, 1..=4, size).await;
     bucket.put(&short, bucket.get(&short).await.unwrap().slice(..100_000)).await.unwrap();
     read(&bucket, 1..=2, size, usize::MAX).await.unwrap();

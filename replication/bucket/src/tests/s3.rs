@@ -45,7 +45,8 @@ async fn answer(
     response: &str,
     requests: &Requests,
 ) -> std::io::Result<u64> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await? > 2 {}
     requests.lock().push_str(&head);
     stream.write_all(response.as_bytes()).await?;
@@ -151,7 +152,8 @@ async fn a_silent_server_causes_a_timeout() {
 
 #[tokio::test]
 async fn rotated_credentials_are_used() {
-    let (file, (settings, requests)) = (NamedTempFile::new().unwrap(), serve(200, "", None).await);
+    let file = NamedTempFile::new().unwrap();
+    let (settings, requests) = serve(200, "", None).await;
     let write = |id: &str| {
         let text = format!("[default]\naws_access_key_id = {id}\naws_secret_access_key=s\n[b]\naws_access_key_id=b");
         std::fs::write(&file, text).unwrap();

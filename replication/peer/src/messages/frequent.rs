@@ -129,7 +129,8 @@ fn write_count(out: &mut Writer, consumer: &ConsumerKey, messages: u32) {
 #[inline]
 pub(crate) fn decode(frame: &Bytes, message: &[u8]) -> Option<(QueueId, QueueMessage)> {
     let mut outer = Reader(message);
-    let (queue, epoch) = (QueueId(outer.number(1)), Epoch(outer.number(2)));
+    let queue = QueueId(outer.number(1));
+    let epoch = Epoch(outer.number(2));
     let (kind, contents) = outer.one_of()?;
     outer.finish()?;
     let mut fields = Reader(contents);
@@ -150,7 +151,9 @@ pub(crate) fn decode(frame: &Bytes, message: &[u8]) -> Option<(QueueId, QueueMes
             received: fields.number(3) != 0,
         }),
         BLOCK => {
-            let (session, floor, prev) = (read_session(&mut fields)?, fields.number(2), fields.number(3));
+            let session = read_session(&mut fields)?;
+            let floor = fields.number(2);
+            let prev = fields.number(3);
             let block = lists::block_in(session, floor, prev, fields.bytes(4)?, frame.slice_ref(fields.bytes(5)?));
             QueueMessage::ToLeader(epoch, ToLeader::Block(block.ok()?))
         }

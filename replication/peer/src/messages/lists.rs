@@ -73,7 +73,9 @@ pub(super) fn write_confirmed_offsets(table: &mut Table, confirms: &[Confirm]) {
 
 pub(super) fn confirms_in(ranges: &[u8], offsets: &[u8]) -> Result<Vec<Confirm>, MessageError> {
     let has_offsets = !offsets.is_empty();
-    let (mut ranges, mut offsets, mut confirms) = (Rows::new(ranges), Rows::new(offsets), Vec::with_capacity(1));
+    let mut ranges = Rows::new(ranges);
+    let mut offsets = Rows::new(offsets);
+    let mut confirms = Vec::with_capacity(1);
     while !ranges.is_empty() {
         let offset = if has_offsets { offsets.delta()?.checked_sub(1).map(Offset) } else { None };
         confirms.push(Confirm { first: ranges.delta()?, last: ranges.delta()?, offset });
@@ -82,7 +84,8 @@ pub(super) fn confirms_in(ranges: &[u8], offsets: &[u8]) -> Result<Vec<Confirm>,
 }
 
 pub(super) fn ranges_in(table: &[u8]) -> Result<Vec<(u64, u64)>, MessageError> {
-    let (mut rows, mut ranges) = (Rows::new(table), Vec::with_capacity(1));
+    let mut rows = Rows::new(table);
+    let mut ranges = Vec::with_capacity(1);
     while !rows.is_empty() {
         ranges.push((rows.delta()?, rows.delta()?));
     }
@@ -148,7 +151,8 @@ fn consumer_in(rows: &mut Rows<'_>, flags: u64, last: &mut Option<ConsumerKey>) 
 }
 
 pub(super) fn deliveries_out(deliveries: &[Delivery]) -> wire::Deliveries {
-    let (mut table, mut packer) = (Table::with_rows(deliveries.len()), Packer::new(deliveries.len()));
+    let mut table = Table::with_rows(deliveries.len());
+    let mut packer = Packer::new(deliveries.len());
     write_deliveries(&mut table, &mut packer, deliveries);
     wire::Deliveries { table: table.finish(), payload: packer.finish(), floor: 0 }
 }
@@ -202,12 +206,14 @@ pub(super) fn read_deliveries(mut unpacker: Unpacker<'_>) -> Result<Vec<Delivery
 }
 
 pub(super) fn read_out(consumer: ConsumerKey, next: Offset, messages: &[(Offset, Message)]) -> wire::Read {
-    let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
+    let mut table = Table::with_rows(messages.len());
+    let mut packer = Packer::new(messages.len());
     for (offset, message) in messages {
         table.delta(offset.0);
         packer.message(&mut table, 0, message);
     }
-    let (table, payload) = (table.finish(), packer.finish());
+    let table = table.finish();
+    let payload = packer.finish();
     wire::Read { consumer: Some(key_out(consumer)), next: next.0, table, payload }
 }
 
@@ -233,7 +239,8 @@ pub(super) fn counts_out(offsets: &[(Offset, u32)]) -> Bytes {
 }
 
 pub(super) fn counts_in(table: &[u8]) -> Result<Vec<(Offset, u32)>, MessageError> {
-    let (mut rows, mut offsets) = (Rows::new(table), Vec::new());
+    let mut rows = Rows::new(table);
+    let mut offsets = Vec::new();
     while !rows.is_empty() {
         offsets.push((Offset(rows.delta()?), rows.small()?));
     }

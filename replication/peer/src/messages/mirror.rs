@@ -46,7 +46,8 @@ pub(super) fn encode_mirror(message: MirrorMessage) -> (Epoch, Kind) {
         }
         MirrorMessage::Fenced { epoch } => (epoch, Kind::Fenced(wire::Nothing {})),
         MirrorMessage::Fetch { first, last } => {
-            let (first_epoch, first_index) = (first.epoch.0, first.index.0);
+            let first_epoch = first.epoch.0;
+            let first_index = first.index.0;
             (Epoch(0), Kind::Fetch(wire::Fetch { first_epoch, first_index, last_index: last.0 }))
         }
         MirrorMessage::Fetched { entries } => (Epoch(0), Kind::Fetched(wire::Fetched { entries })),

@@ -20,21 +20,24 @@ pub(super) fn numbered_in<T: DeserializeOwned>(numbered: &wire::Numbered) -> Res
 
 pub(super) fn fetched_out(request: u64, mut fetched: Fetched) -> wire::StreamFetched {
     let messages = std::mem::take(&mut fetched.messages);
-    let (mut table, mut packer) = (Table::with_rows(messages.len()), Packer::new(messages.len()));
+    let mut table = Table::with_rows(messages.len());
+    let mut packer = Packer::new(messages.len());
     let mut time = 0;
     for stored in &messages {
         table.delta(stored.offset.0);
         table.number(stored.time.wrapping_sub(std::mem::replace(&mut time, stored.time)));
         packer.message(&mut table, 0, &stored.message);
     }
-    let (table, payload) = (table.finish(), packer.finish());
+    let table = table.finish();
+    let payload = packer.finish();
     wire::StreamFetched { head: Some(numbered_out(request, &fetched)), table, payload }
 }
 
 pub(super) fn fetched_in(fetched: wire::StreamFetched) -> Result<ToEntry, MessageError> {
     let head = fetched.head.ok_or(MessageError("a fetch without its number"))?;
     let mut unpacker = Unpacker::new(&fetched.table, &fetched.payload);
-    let (mut messages, mut time) = (Vec::with_capacity(unpacker.capacity(4)), 0u64);
+    let mut messages = Vec::with_capacity(unpacker.capacity(4));
+    let mut time = 0u64;
     while !unpacker.rows.is_empty() {
         let offset = Offset(unpacker.rows.delta()?);
         time = time.wrapping_add(unpacker.rows.number()?);

@@ -61,7 +61,8 @@ fn unknown_and_repeated_fields_are_decoded_as_protobuf_specifies() {
 #[test]
 fn lengths_are_correct_where_their_varints_grow() {
     for length in (0..200).chain(MIN_ATTACHMENT - 100..MIN_ATTACHMENT) {
-        let (sent, mut direct) = (vec![append(vec![7; length].into())], Vec::new());
+        let sent = vec![append(vec![7; length].into())];
+        let mut direct = Vec::new();
         Encoder::default().encode(sent.clone(), Vec::new(), &mut direct);
         assert!(direct == send(sent), "an entry of {length} bytes");
     }

@@ -30,7 +30,10 @@ fn receive(turn: Bytes) -> Vec<(QueueId, QueueMessage)> {
 }
 
 fn append(entry: Bytes) -> (QueueId, QueueMessage) {
-    let (epoch, version, prev, commit) = (Epoch(1), Version(1), Position::default(), Index(0));
+    let epoch = Epoch(1);
+    let version = Version(1);
+    let prev = Position::default();
+    let commit = Index(0);
     let append =
         MirrorMessage::Append { epoch, version, prev, commit, unclean: prev, proven: None, entries: vec![entry] };
     (QueueId(1), QueueMessage::Mirror(append))
@@ -135,7 +138,8 @@ proptest! {
     #[test]
     fn garbage_is_an_error_or_a_valid_message(garbage in vec(any::<u8>(), 0..200), table in vec(any::<u8>(), 0..60), session in session()) {
         let turn = <wire::Turn as prost::Message>::decode(Bytes::from(garbage.clone())).unwrap_or_default();
-        let (table, payload) = (Bytes::from(table), Bytes::from(garbage));
+        let table = Bytes::from(table);
+        let payload = Bytes::from(garbage);
         let Some(Kind::EndSession(session)) =
             messages::encode(QueueId(1), QueueMessage::ToLeader(Epoch(1), ToLeader::EndSession { session })).kind
         else {

@@ -42,7 +42,8 @@ impl World {
         if !replica.may_archive() || self.bucket.is_down || !self.is_archiving {
             return Ok(());
         }
-        let (by, mut requests) = (*process, Vec::new());
+        let by = *process;
+        let mut requests = Vec::new();
         if replica.has_unarchived_changes() {
             let unarchived = replica.unarchived();
             // As if the preceding object were still in flight.
@@ -102,7 +103,9 @@ impl World {
         if self.bucket.is_down || self.lost() || self.nodes[node].process != by {
             return Ok(());
         }
-        let (clock, local_limit, mut out) = (self.clock(node), self.local_limit(), Vec::new());
+        let clock = self.clock(node);
+        let local_limit = self.local_limit();
+        let mut out = Vec::new();
         let Some(replica) = &mut self.nodes[node].replica else { return Ok(()) };
         self.stats.deposed_requests += u64::from(!replica.is_leading());
         replica.change_archive(clock, change, local_limit, &mut out);
@@ -112,7 +115,8 @@ impl World {
     /// Ends the outage during which the cluster has recovered. The archive must catch up, an idle queue must cause no
     /// work, and a purge must release the log.
     pub(super) fn finish_archive(&mut self) -> Verdict {
-        (self.bucket.is_down, self.is_archiving) = (false, true);
+        self.bucket.is_down = false;
+        self.is_archiving = true;
         self.await_archive(|_| true)?;
         self.run_until(self.now + SLOWEST * MILLI, |_| false)?;
         self.await_archive(|_| true)?;

@@ -105,7 +105,9 @@ impl World {
                 Action::ProposeIsr { from, isr, trailing } => {
                     // The reply comes through the applied catalog. The request may be lost or duplicated.
                     if !self.nodes[node].cut_from_catalog && !self.lost() {
-                        let (from, isr, trailing) = (from.clone(), isr.clone(), trailing.clone());
+                        let from = from.clone();
+                        let isr = isr.clone();
+                        let trailing = trailing.clone();
                         self.later(1, 30, Scheduled::ProposeIsr { by: process, from, isr, trailing });
                     }
                     if self.faults && self.rng.permille(100) {
@@ -214,7 +216,8 @@ impl World {
             reports.truncate(REPORTS - 1);
             reports.push_front((process, message.clone()));
         }
-        let (often, latest) = (self.history.echoes, self.history.echo_delay);
+        let often = self.history.echoes;
+        let latest = self.history.echo_delay;
         if self.faults && self.rng.permille(often) {
             let late = Scheduled::Deliver { to: target, from: process, message: message.clone() };
             self.later(1, latest, late);

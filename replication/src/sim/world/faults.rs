@@ -126,7 +126,8 @@ impl World {
         if self.shortened.filter(|other| !is_refilled(other)).is_some() || self.rng.permille(400) {
             return;
         }
-        (self.shortened, self.shortened_from) = (Some(node), last);
+        self.shortened = Some(node);
+        self.shortened_from = last;
         self.nodes[node].disk.shorten(self.rng.one_of([1, 2, 5, u64::MAX]));
         self.log(|| format!("the disk of {node} loses entries"));
     }
@@ -146,7 +147,9 @@ impl World {
         let replica = super::start_replica(process, recovery, &self.history);
         self.catalog.register(process, replica.damage());
         self.log(|| {
-            let (last, commit, damage) = (replica.last(), replica.commit(), replica.damage());
+            let last = replica.last();
+            let commit = replica.commit();
+            let damage = replica.damage();
             format!("{node} is back with {last:?}, applied {commit:?}, {damage:?}")
         });
         self.nodes[node].replica = Some(replica);

@@ -29,7 +29,8 @@ impl DeferredWrites {
         }
         for write in std::mem::take(writes) {
             let large: Vec<Bytes> = entries_of(std::slice::from_ref(&write)).filter(is_large).cloned().collect();
-            let (queue, waits) = (write.0, !large.is_empty());
+            let queue = write.0;
+            let waits = !large.is_empty();
             if waits {
                 stage(queue, large);
             }

@@ -99,7 +99,8 @@ impl GroupCommit {
     ) -> std::io::Result<Self> {
         let (work, receiver) = channel();
         let gauges = Arc::new(Gauges::new());
-        let (to_sync, to_stage) = (Arc::clone(&store), Arc::clone(&store));
+        let to_sync = Arc::clone(&store);
+        let to_stage = Arc::clone(&store);
         let stage = move |(queue, entries): (QueueId, Vec<Bytes>)| {
             Work::Staged(queue, entries.iter().try_for_each(|entry| to_stage.stage(entry)))
         };

@@ -17,7 +17,8 @@ use crate::view::View;
 impl Database {
     /// Evicts those of these entries that are in segments, up to about `max_bytes` of the log.
     pub fn evict_entries(&self, queue: QueueId, indexes: Range<Index>, max_bytes: usize) {
-        let (mut bytes, mut open) = (0, None::<(SegmentId, File)>);
+        let mut bytes = 0;
+        let mut open = None::<(SegmentId, File)>;
         let _ = View::new(&self.logs.db).walk(queue, indexes.start.0..indexes.end.0, |_, stored| {
             match stored {
                 Stored::Merged(_) | Stored::Missing | Stored::Unreadable(_) => {}

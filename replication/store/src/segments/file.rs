@@ -124,7 +124,8 @@ impl SegmentFile {
         let mut slices: Vec<_> = parts.into_iter().map(IoSlice::new).collect();
         let length: usize = slices.iter().map(|slice| slice.len()).sum();
         slices.push(IoSlice::new(&ZEROS[..length.next_multiple_of(PAGE) - length]));
-        let (mut rest, end) = (&mut slices[..], self.end + length.next_multiple_of(PAGE) as u64);
+        let mut rest = &mut slices[..];
+        let end = self.end + length.next_multiple_of(PAGE) as u64;
         while self.end < end {
             let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.file, rest, self.end))?;
             if written == 0 {

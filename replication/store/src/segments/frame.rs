@@ -139,7 +139,8 @@ impl Active {
 /// Applies the frames that RocksDB lacks. Everything that it applies is on disk when this returns.
 pub(crate) fn replay(directory: &Path, db: &DB) -> Result<(), StoreError> {
     let Some(mut tail) = Tail::load(db)? else { return Ok(()) };
-    let (path, found) = (file::path(directory, tail.segment), db.latest_sequence_number());
+    let path = file::path(directory, tail.segment);
+    let found = db.latest_sequence_number();
     match File::open(&path) {
         Ok(file) => {
             drop_cache(&file).map_err(StoreError::file(&path))?;

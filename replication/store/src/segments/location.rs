@@ -33,7 +33,8 @@ impl Location {
         let (bits, rest) = bytes.split_first_chunk()?;
         let bits = u128::from_be_bytes(*bits);
         let fingerprint = if rest.is_empty() { None } else { Some(u32::from_be_bytes(rest.try_into().ok()?)) };
-        let (segment, offset) = (SegmentId((bits >> 96) as u32), (bits >> 32) as u64);
+        let segment = SegmentId((bits >> 96) as u32);
+        let offset = (bits >> 32) as u64;
         Some(Self { segment, offset, length: bits as u32, fingerprint })
     }
 }
@@ -41,7 +42,8 @@ impl Location {
 /// The CRC-32C of an entry's queue, index and first bytes. It is stored separately from the entry, so it also detects
 /// an intact entry that is misplaced or stale.
 pub(crate) fn fingerprint(queue: QueueId, index: Index, entry: &[u8]) -> u32 {
-    let (mut bytes, head) = ([0; 16 + HEAD], &entry[..entry.len().min(HEAD)]);
+    let mut bytes = [0; 16 + HEAD];
+    let head = &entry[..entry.len().min(HEAD)];
     bytes[..16].copy_from_slice(&crate::keys::entry_key(queue, index.0));
     bytes[16..16 + head.len()].copy_from_slice(head);
     crc_fast::crc32_iscsi(&bytes)

@@ -104,7 +104,8 @@ struct Files {
 impl Segments {
     /// Finds the files in `directory`, all of which count as sealed, and their usage in the database.
     pub(crate) fn open(directory: &Path, size: u64, db: &DB, is_disk_low: bool) -> Result<Self, StoreError> {
-        let (sealed, usage) = (file::list(directory)?, Usage::load(db)?);
+        let sealed = file::list(directory)?;
+        let usage = Usage::load(db)?;
         let next = sealed.keys().copied().chain(usage.last_segment()).max().map_or(1, |last| last.0 + 1);
         Ok(Self {
             directory: directory.to_owned(),
@@ -226,7 +227,8 @@ impl Segments {
     /// Recycles or deletes the retired segments that no reader can reach. Also deletes unused spare segments, except
     /// for `reserve` of them.
     fn release(&self, reserve: usize) {
-        let (mut files, mut unwanted) = (self.files.lock(), Vec::new());
+        let mut files = self.files.lock();
+        let mut unwanted = Vec::new();
         while let Some((_, segments)) = files.retired.pop_front_if(|(pin, _)| Arc::strong_count(pin) == 1) {
             for (segment, size) in segments {
                 if files.spare.len() < MAX_SPARE && (self.size..2 * self.size).contains(&size) {

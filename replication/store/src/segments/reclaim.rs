@@ -96,7 +96,8 @@ struct State<'a> {
 
 impl State<'_> {
     fn pass(&mut self) -> Result<(), StoreError> {
-        let (logs, began) = (self.logs, Instant::now());
+        let logs = self.logs;
+        let began = Instant::now();
         logs.manifest.lock().update();
         if logs.is_rolled_back() {
             return Ok(());
@@ -143,7 +144,8 @@ impl State<'_> {
     }
 
     fn measure(&mut self) {
-        let (sealed, now) = (self.logs.segments.files.lock().sealed.clone(), Instant::now());
+        let sealed = self.logs.segments.files.lock().sealed.clone();
+        let now = Instant::now();
         for (segment, size) in sealed {
             let bytes = live_runs(self.logs, segment).iter().map(|(.., bytes)| bytes).sum();
             if self.live.get(&segment).is_none_or(|known| known.bytes != bytes) {
@@ -171,7 +173,9 @@ impl State<'_> {
     fn move_entries(&self, segment: SegmentId) -> Result<bool, StoreError> {
         let (entries, mut is_complete) = live_entries(self.logs, segment)?;
         let frames = Frames::read(&self.logs.segments.directory, segment, &entries)?;
-        let (mut reader, mut batch, mut bytes) = (self.logs.segments.reader(), Vec::new(), 0);
+        let mut reader = self.logs.segments.reader();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for placed @ (queue, index, location) in entries {
             let is_verifiable = location.fingerprint.is_some() || frames.confirm(&placed) == Some(true);
             let entry = if is_verifiable { reader.read(queue, index, location)? } else { bytes::Bytes::new() };
@@ -191,7 +195,8 @@ impl State<'_> {
 
     /// Rewrites entries, unless they were replaced or released since they were read.
     fn rewrite(&self, entries: Vec<(QueueId, Index, Location, bytes::Bytes)>) -> Result<(), StoreError> {
-        let (mut writer, mut writes) = (self.logs.writer.lock(), Vec::new());
+        let mut writer = self.logs.writer.lock();
+        let mut writes = Vec::new();
         for (queue, index, location, entry) in entries {
             if self.logs.location(queue, index)? == Some(location) {
                 writes.push((queue, Some(Write::Rewrite { entries: vec![(index, entry)], over: None })));
@@ -207,7 +212,8 @@ impl State<'_> {
             // The write that released the entries may still be in progress. It must precede this one.
             let writer = logs.writer.lock();
             writer.check()?;
-            let (meta, mut batch) = (logs.family(META)?, WriteBatch::default());
+            let meta = logs.family(META)?;
+            let mut batch = WriteBatch::default();
             empty.iter().for_each(|segment| logs.segments.usage.lock().remove(*segment, meta, &mut batch));
             logs.db.write(batch)?;
         }
@@ -223,7 +229,8 @@ impl State<'_> {
 }
 
 fn live_runs(logs: &Logs, segment: SegmentId) -> Vec<(QueueId, Range<u64>, u64)> {
-    let (usage, extents) = (logs.segments.usage.lock(), logs.extents.read());
+    let usage = logs.segments.usage.lock();
+    let extents = logs.extents.read();
     usage.live(segment, |queue| extents.get(&queue).copied().unwrap_or_default()).collect()
 }
 
@@ -231,7 +238,9 @@ fn live_runs(logs: &Logs, segment: SegmentId) -> Vec<(QueueId, Range<u64>, u64)>
 /// to the segment.
 fn live_entries(logs: &Logs, segment: SegmentId) -> Result<(Vec<Placed>, bool), StoreError> {
     let runs = live_runs(logs, segment);
-    let (view, mut entries, mut is_complete) = (View::new(&logs.db), Vec::new(), true);
+    let view = View::new(&logs.db);
+    let mut entries = Vec::new();
+    let mut is_complete = true;
     for (queue, indexes, _) in runs {
         view.walk(queue, indexes, |index, stored| {
             match stored {

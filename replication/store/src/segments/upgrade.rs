@@ -38,7 +38,8 @@ pub(super) struct Frames {
 impl Frames {
     /// Reads a whole segment, if one of these entries has no fingerprint. An unreadable part has no frames.
     pub(super) fn read(directory: &Path, segment: SegmentId, entries: &[Placed]) -> Result<Self, StoreError> {
-        let (mut frames, path) = (Self::default(), file::path(directory, segment));
+        let mut frames = Self::default();
+        let path = file::path(directory, segment);
         // An entry at offset 0 has a segment of its own, without a frame.
         if entries.iter().any(|(.., location)| location.fingerprint.is_none() && location.offset > 0) {
             match File::open(&path).and_then(|file| frames.scan(&file)) {
@@ -50,7 +51,8 @@ impl Frames {
     }
 
     fn scan(&mut self, file: &File) -> io::Result<()> {
-        let (mut offset, size) = (0, file.metadata()?.len());
+        let mut offset = 0;
+        let size = file.metadata()?.len();
         while offset < size {
             let Ok(Some(frame)) = frame::read(file, offset, |_| true) else {
                 offset += PAGE as u64;
@@ -59,7 +61,8 @@ impl Frames {
             // RocksDB's bindings cannot iterate over a batch with range deletes. In a batch, a key and its value
             // follow each other, each after its length.
             for put in frame.batch.data().windows(1 + KEY + 1 + BARE) {
-                let (key, value) = (&put[1..=KEY], &put[KEY + 2..]);
+                let key = &put[1..=KEY];
+                let value = &put[KEY + 2..];
                 if (usize::from(put[0]), usize::from(put[KEY + 1])) == (KEY, BARE)
                     && let Some((index, Stored::At(location))) = decode_entry(key, value)
                     && let Some(queue) = key.first_chunk().map(|id| QueueId(u64::from_be_bytes(*id)))
@@ -130,7 +133,8 @@ impl Upgrade {
 
 fn add_fingerprints(logs: &Logs, segment: SegmentId, entries: &[Placed]) -> Result<(), StoreError> {
     let frames = Frames::read(&logs.segments.directory, segment, entries)?;
-    let (mut reader, mut upgraded) = (logs.segments.reader(), Vec::new());
+    let mut reader = logs.segments.reader();
+    let mut upgraded = Vec::new();
     for entry @ &(queue, index, location) in entries.iter().filter(|(.., location)| location.fingerprint.is_none()) {
         let Some(is_right) = frames.confirm(entry) else { continue };
         let head = reader.read(queue, index, Location { length: location.length.min(HEAD as u32), ..location })?;
@@ -146,7 +150,8 @@ fn add_fingerprints(logs: &Logs, segment: SegmentId, entries: &[Placed]) -> Resu
     }
     // Each chunk blocks commits, so chunks are small.
     for chunk in upgraded.chunks(256) {
-        let (writer, mut batch) = (logs.writer.lock(), WriteBatch::default());
+        let writer = logs.writer.lock();
+        let mut batch = WriteBatch::default();
         writer.check()?;
         for &(&(queue, index, location), fingerprint) in chunk {
             if logs.location(queue, index)? == Some(location) {

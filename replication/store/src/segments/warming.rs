@@ -23,7 +23,8 @@ impl Warming {
     /// Counts the small frames since the last call.
     pub(super) fn record(&mut self, frames: u32, now: Instant) {
         if frames > 0 {
-            (self.last_frame, self.frames) = (Some(now), self.frames.saturating_add(frames));
+            self.last_frame = Some(now);
+            self.frames = self.frames.saturating_add(frames);
         } else if self.last_frame.is_some_and(|last| now - last >= LINGER) {
             *self = Self::default();
         }
@@ -48,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_busy_period_gets_a_limited_number_of_spare_segments() {
-        let (mut warming, start) = (Warming::default(), Instant::now());
+        let mut warming = Warming::default();
+        let start = Instant::now();
         let fills = |warming: &mut Warming| (0..10).filter(|_| warming.take_spare()).count();
         warming.record(BUSY_FRAMES - 1, start);
         assert_eq!((warming.reserve(), fills(&mut warming)), (0, 0));

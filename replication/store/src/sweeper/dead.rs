@@ -38,7 +38,8 @@ pub(super) fn gaps(logs: &Logs) -> Vec<Keys> {
 
 /// The estimated bytes of these keys in tables.
 pub(super) fn size(db: &DB, log: &ColumnFamily, keys: &Keys) -> u64 {
-    let (start, end) = (keys.start.to_be_bytes(), keys.end.to_be_bytes());
+    let start = keys.start.to_be_bytes();
+    let end = keys.end.to_be_bytes();
     db.get_approximate_sizes_cf(log, &[rocksdb::Range::new(&start, &end)]).into_iter().sum()
 }
 

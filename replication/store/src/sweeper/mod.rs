@@ -118,7 +118,8 @@ impl State<'_> {
 
     /// Runs one pass. Returns whether the next should follow soon, regardless of how long this one took.
     fn pass(&mut self) -> Result<bool, StoreError> {
-        let (logs, log) = (self.logs, self.logs.family(LOG)?);
+        let logs = self.logs;
+        let log = self.logs.family(LOG)?;
         logs.vouched.lock().catch_up()?;
         let tables = logs.db.property_int_value_cf(log, LIVE_SST_FILES_SIZE)?.unwrap_or(0);
         let lacks_space = self.watch_disk(tables)?;
@@ -193,7 +194,8 @@ impl State<'_> {
 
     /// Deletes the tables that hold only released entries. Unlike a compaction, this needs no free space.
     fn delete_dead_tables(&self) -> Result<(), StoreError> {
-        let (logs, log) = (self.logs, self.logs.family(LOG)?);
+        let logs = self.logs;
+        let log = self.logs.family(LOG)?;
         // No entry is written while this lock is held, so the gaps stay empty.
         let writer = logs.writer.lock();
         writer.check()?;
@@ -204,7 +206,8 @@ impl State<'_> {
         let gaps = dead::gaps(logs);
         let mut gaps: Vec<&Keys> = tables
             .filter_map(|table| {
-                let (first, last) = (number(&table.start_key)?, number(&table.end_key)?);
+                let first = number(&table.start_key)?;
+                let last = number(&table.end_key)?;
                 gaps.get(gaps.partition_point(|gap| gap.end <= last)).filter(|gap| gap.start <= first)
             })
             .collect();

@@ -42,7 +42,8 @@ fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
 
 /// The damaged entries of a queue, on which all kinds of reads agree. Every other entry is as `expected`.
 fn damaged(store: &Database, queue: QueueId, expected: impl Fn(u64) -> Bytes) -> Vec<u64> {
-    let (found, mut kept) = (all(store, queue), Vec::new());
+    let found = all(store, queue);
+    let mut kept = Vec::new();
     let first = Index(found[0].0);
     assert!(store.read(queue, first, usize::MAX).unwrap().iter().eq(found.iter().map(|(_, entry)| entry)));
     let keep = |index: Index, entry| {
@@ -101,7 +102,8 @@ fn an_earlier_form_of_the_same_entry_is_damage() {
 
 #[test]
 fn an_older_database_neither_reads_nor_deletes_newer_segments() {
-    let (dir, older) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let older = tempfile::tempdir().unwrap();
     start(dir.path()).commit(&append(Q, 1, large(1))).unwrap();
     copy(dir.path(), older.path(), "db");
     let store = start(dir.path());
@@ -192,7 +194,8 @@ fn a_hole_is_damage() {
     let dir = tempfile::tempdir().unwrap();
     let store = start(dir.path());
     fill_table(&store, Q);
-    let (db, key) = (store.rocksdb(), (u128::from(Q.0) << 64 | 5).to_be_bytes());
+    let db = store.rocksdb();
+    let key = (u128::from(Q.0) << 64 | 5).to_be_bytes();
     db.delete_cf(db.cf_handle("log").unwrap(), key).unwrap();
     assert_eq!(damaged(&store, Q, small), [5]);
     repair(&store, Q, &[5], small);
@@ -337,7 +340,8 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
 
     let mut rebuilt = 0;
     for seed in 0..24 {
-        let (dir, random) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(seed));
+        let dir = tempfile::tempdir().unwrap();
+        let random = &mut SmallRng::seed_from_u64(seed);
         copy(original.path(), dir.path(), "db");
         let mut tables = files(&dir.path().join("db"));
         tables.retain(|file| file.extension() == Some("sst".as_ref()));
@@ -353,7 +357,8 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
             }
         }
         let compacts = |store: &Database| {
-            let (db, mut options) = (store.rocksdb(), CompactOptions::default());
+            let db = store.rocksdb();
+            let mut options = CompactOptions::default();
             options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
             for family in FAMILIES {
                 db.compact_range_cf_opt(db.cf_handle(family).unwrap(), None::<&[u8]>, None::<&[u8]>, &options);
@@ -404,7 +409,8 @@ fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
             return skip("mkfs.ext4 or a loop device is missing");
         }
         for (name, entry) in [("log", small as fn(u64) -> Bytes), ("frame", large)] {
-            let (source, data) = (source.join(name), disk.join(name));
+            let source = source.join(name);
+            let data = disk.join(name);
             let store = start(&source);
             store.commit(&append(Q, 1, entry(1))).unwrap();
             copy(&source, &data, "db");

@@ -147,7 +147,8 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     let mut copied = Vec::new();
     let mut attempt = || -> io::Result<bool> {
         copied.drain(..).for_each(|file| _ = fs::remove_file(file));
-        let (mut before, mut after) = (BTreeSet::new(), BTreeSet::new());
+        let mut before = BTreeSet::new();
+        let mut after = BTreeSet::new();
         list(from, &mut before)?;
         fs::create_dir_all(to)?;
         for (path, length) in &before {
@@ -192,7 +193,8 @@ fn a_rolled_back_database_is_detected_and_gets_a_new_identity() {
     let database = start(older.path());
     let error = database.check_age(0).unwrap_err();
     assert!(matches!(error, StoreError::RolledBack { .. }), "{error}");
-    let (before, boot) = (database.incarnation(), database.next_boot().unwrap());
+    let before = database.incarnation();
+    let boot = database.next_boot().unwrap();
     database.set_cluster(ClusterId(5)).unwrap();
     database.reset_identity().unwrap();
     drop(database);
@@ -220,7 +222,8 @@ fn the_announced_sequence_number_survives_a_crash() {
     };
     append(1);
     copy(dir.path(), older.path());
-    let (written, deadline) = (append(2), Instant::now() + Duration::from_secs(60));
+    let written = append(2);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while database.vouched() < written {
         assert!(Instant::now() < deadline, "the last write is not recorded");
         std::thread::sleep(Duration::from_millis(10));
@@ -281,7 +284,9 @@ fn a_snapshot_is_immutable_and_blocks_writes_during_its_hold() {
     let hold = Duration::from_millis(200);
     let mut writing = None;
     let snapshot = store.snapshot(hold, || {
-        let (begun, store, write) = (Instant::now(), Arc::clone(&store), append(2));
+        let begun = Instant::now();
+        let store = Arc::clone(&store);
+        let write = append(2);
         writing = Some(std::thread::spawn(move || {
             store.commit(&write).unwrap();
             begun.elapsed()

@@ -26,7 +26,8 @@ struct Gated {
 impl Gated {
     fn new() -> (Arc<Self>, Sender<()>) {
         let (sender, receiver) = channel();
-        let (inner, permits) = (MemoryStore::new(), Mutex::new(receiver));
+        let inner = MemoryStore::new();
+        let permits = Mutex::new(receiver);
         (
             Arc::new(Self {
                 inner,

@@ -311,7 +311,8 @@ proptest! {
     fn any_merges_in_any_commits_leave_no_index_out(
         commits in prop::collection::vec(prop::collection::vec((1..=12u64, 1..=12u64), 1..5), 1..6),
     ) {
-        let (rocks, model) = (Rocks::new(), MemoryStore::new());
+        let rocks = Rocks::new();
+        let model = MemoryStore::new();
         for store in [rocks.store(), &model] {
             store.commit(&[append(1, 12)]).unwrap();
             for commit in &commits {
@@ -541,7 +542,8 @@ proptest! {
 
     #[test]
     fn both_stores_agree_on_any_history(steps in prop::collection::vec(step(), 1..40)) {
-        let (mut rocks, model) = (Rocks::new(), MemoryStore::new());
+        let mut rocks = Rocks::new();
+        let model = MemoryStore::new();
         for (number, (queue, step)) in (0..).zip(&steps) {
             let queue = QueueId(*queue);
             if matches!(step, Step::Restart) {

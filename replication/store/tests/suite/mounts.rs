@@ -18,7 +18,8 @@ pub(crate) fn unshared(options: &[&str], test: impl FnOnce(&Path)) {
     if !Command::new("unshare").args(options).arg("true").output().is_ok_and(|output| output.status.success()) {
         return skip(&format!("unshare {} is not permitted", options.join(" ")));
     }
-    let (directory, thread) = (tempfile::tempdir().unwrap(), std::thread::current());
+    let directory = tempfile::tempdir().unwrap();
+    let thread = std::thread::current();
     let mut again = Command::new("unshare");
     again.args(options).arg(std::env::current_exe().unwrap()).args(["--exact", thread.name().unwrap(), "--nocapture"]);
     let output = again.env(INSIDE, directory.path()).output().unwrap();

@@ -29,7 +29,8 @@ fn assert_refused(data: &Path, file: &Path, advice: &str) {
     let before = [".sst", ".seg"].map(|part| find(data, part));
     for _ in 0..2 {
         let Err(error) = open(data, &Options::new("a")) else { panic!("opened despite {}", file.display()) };
-        let (error, name) = (error.to_string(), file.file_name().unwrap().to_str().unwrap());
+        let error = error.to_string();
+        let name = file.file_name().unwrap().to_str().unwrap();
         assert!([data.to_str().unwrap(), name, advice].iter().all(|part| error.contains(part)), "{name}: {error}");
     }
     assert!(before.iter().flatten().all(|file| file.exists()), "data was deleted");
@@ -121,7 +122,8 @@ fn the_announced_sequence_number_never_exceeds_the_recorded_one() {
     let store = start(dir.path());
     for index in 1..=20 {
         store.commit(&append(Q, index, "entry".into())).unwrap();
-        let (announced, file) = (store.vouched(), fs::read(dir.path().join("vouched")).unwrap());
+        let announced = store.vouched();
+        let file = fs::read(dir.path().join("vouched")).unwrap();
         assert!(announced > 0 && announced.to_be_bytes()[..] <= file[..8], "{announced}");
     }
 }

@@ -44,7 +44,8 @@ fn wait_for_segments(dir: &Path, max: usize, mut meanwhile: impl FnMut()) {
 
 /// RocksDB is as it was after the first of four frames, as after a power loss. `between` precedes the third.
 fn after_power_loss(between: &[(QueueId, Option<Write>)]) -> tempfile::TempDir {
-    let (dir, lost) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let lost = tempfile::tempdir().unwrap();
     let store = start(dir.path());
     store.commit(&append(Q, 1, large(1))).unwrap();
     copy(dir.path(), lost.path(), "db");
@@ -80,7 +81,8 @@ fn a_torn_frame_is_not_replayed() {
     for at in [6, 9_000, 17_660] {
         let lost = after_power_loss(&[]);
         let file = fs::File::options().read(true).write(true).open(&files(&lost.path().join("segments"))[0]).unwrap();
-        let (mut byte, at) = ([0], 3 * (20 << 10) + at);
+        let mut byte = [0];
+        let at = 3 * (20 << 10) + at;
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[!byte[0]], at).unwrap();
         let store = start(lost.path());
@@ -107,7 +109,8 @@ fn reused_segments_replay_nothing_of_their_previous_use() {
     let dir = tempfile::tempdir().unwrap();
     let store = start(dir.path());
     let number = |file: PathBuf| file.file_stem().unwrap().to_str().unwrap().parse::<u64>().unwrap();
-    let (mut created, mut last) = (0, 0);
+    let mut created = 0;
+    let mut last = 0;
     // Seven frames fill a segment. This ends in the middle of a reused one.
     while last / 7 < created + 1 || last % 7 != 3 {
         assert!(last < 20_000, "no segment is reused");

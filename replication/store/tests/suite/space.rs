@@ -97,7 +97,8 @@ fn deleted_drained_and_shortened_logs_free_their_space() {
 fn a_full_disk_is_opened_and_drained_with_the_reserve() {
     unshared(MOUNTS, |disk| {
         assert!(mount(&["-t", "tmpfs", "-o", "size=128m", "tmpfs"], disk));
-        let (data, available) = (disk.join("data"), || DiskSpace::of(&disk.join("data")).unwrap().available());
+        let data = disk.join("data");
+        let available = || DiskSpace::of(&disk.join("data")).unwrap().available();
         // Overlapping tables would be compacted, which can need more space than the disk has.
         [1..2, 2..3].into_iter().for_each(|queue| fill(&start(&data), queue, 30));
         fill_disk(&disk.join("ballast"));

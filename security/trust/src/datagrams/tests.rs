@@ -87,7 +87,8 @@ fn peers_without_the_secret_are_rejected_and_logged() {
         (trust(&["a"], true), trust(&["b"], false), AuthFailure::DifferentSecret),
         (trust(&["a"], false), Trust::everybody(), AuthFailure::NoSecret),
     ] {
-        let (us, them) = (ours.failures.clone(), theirs.failures.clone());
+        let us = ours.failures.clone();
+        let them = theirs.failures.clone();
         let mut net = Net::new(vec![ours, theirs]);
         assert!(net.send(1, 0, b"hello").is_empty());
         assert!(us.contains(at(1).ip(), reason));

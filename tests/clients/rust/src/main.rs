@@ -72,7 +72,8 @@ async fn consume(channel: &Channel, queue: &str, count: usize) -> Outcome {
     channel.basic_qos(50, BasicQosOptions::default()).await?;
     let options = BasicConsumeOptions::default();
     let mut deliveries = channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await?;
-    let (mut seen, mut twice) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut twice = 0;
     while seen.len() < count {
         let delivery = deliveries.next().await.ok_or("the channel was closed")??;
         let properties = &delivery.properties;

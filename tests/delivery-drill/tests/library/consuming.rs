@@ -38,9 +38,11 @@ async fn failed_messages_are_parked() {
 #[tokio::test]
 async fn an_outage_does_not_use_up_attempts() {
     let (_cluster, broker) = broker(&["consuming.outage"]).await;
-    let (calls, done) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
+    let calls = Arc::new(AtomicU32::new(0));
+    let done = Arc::new(Notify::new());
     let running = {
-        let (calls, done) = (Arc::clone(&calls), Arc::clone(&done));
+        let calls = Arc::clone(&calls);
+        let done = Arc::clone(&done);
         broker.consumer("consuming.outage").attempts(1, SHORT_BACKOFF).run(move |_| {
             let is_back = calls.fetch_add(1, SeqCst) == 9;
             if is_back {
@@ -58,11 +60,14 @@ async fn an_outage_does_not_use_up_attempts() {
 #[tokio::test]
 async fn stopping_waits_for_handlers() {
     let (_cluster, broker) = broker(&["consuming.stopped"]).await;
-    let (begun, finished) = (Arc::new(Notify::new()), Arc::new(AtomicU32::new(0)));
+    let begun = Arc::new(Notify::new());
+    let finished = Arc::new(AtomicU32::new(0));
     let running = {
-        let (begun, finished) = (Arc::clone(&begun), Arc::clone(&finished));
+        let begun = Arc::clone(&begun);
+        let finished = Arc::clone(&finished);
         broker.consumer("consuming.stopped").run(move |_| {
-            let (begun, finished) = (Arc::clone(&begun), Arc::clone(&finished));
+            let begun = Arc::clone(&begun);
+            let finished = Arc::clone(&finished);
             async move {
                 begun.notify_one();
                 // Work that takes longer than stopping does.

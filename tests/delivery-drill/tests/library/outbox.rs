@@ -196,7 +196,8 @@ async fn a_different_body_with_a_known_id_is_parked() {
     let (_directory, database) = database().await;
     let inbox = Inbox::open(database.clone(), "orders").await.unwrap();
     let _running = broker.consumer("inbox.orders").run(move |order| {
-        let (inbox, database) = (inbox.clone(), database.clone());
+        let inbox = inbox.clone();
+        let database = database.clone();
         async move {
             let mut transaction = database.pool().begin().await?;
             inbox.admit(&mut transaction, &order).await?;

@@ -23,7 +23,8 @@ struct Server {
 impl Server {
     /// Starts a server with these configuration lines and arguments, and waits until it listens.
     async fn start(configuration: &str, arguments: &[&str]) -> Self {
-        let (directory, port) = (tempfile::tempdir().unwrap(), port::free().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let port = port::free().unwrap();
         let file = directory.path().join("redis.conf");
         std::fs::write(&file, format!("bind 127.0.0.1\nport {port}\n{configuration}\n")).unwrap();
         let mut command = Command::new("redis-server");
@@ -133,7 +134,8 @@ async fn sentinel_names_the_new_primary() {
 #[tokio::test]
 async fn a_cluster_is_followed_when_slots_move() {
     let messages = messages(20).await;
-    let (mut nodes, mut buses) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut buses = Vec::new();
     for slots in ["0 8191", "8192 16383"] {
         let bus = port::free().unwrap();
         let node = Server::start(&format!("cluster-enabled yes\ncluster-port {bus}"), &[]).await;
@@ -178,7 +180,8 @@ async fn tls_verifies_the_server() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (directory.path().join("certificate.pem"), directory.path().join("key.pem"));
+    let certificate = directory.path().join("certificate.pem");
+    let key = directory.path().join("key.pem");
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(&certificate, identity.cert.pem()).unwrap();
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();

@@ -54,7 +54,8 @@ async fn a_killed_node_loses_nothing() {
     let broker = connect(&cluster, &["sending.killed"]).await;
     let killed = std::sync::Arc::new(tokio::sync::Notify::new());
     let sending = {
-        let (broker, killed) = (broker.clone(), killed.clone());
+        let broker = broker.clone();
+        let killed = killed.clone();
         tokio::spawn(async move {
             for first in (0..MESSAGES).step_by(100) {
                 // A fast broker would otherwise confirm everything before the kill.

@@ -57,7 +57,8 @@ pub(crate) async fn deliveries(broker: &Broker, ids: &[&str]) -> Vec<Delivery> {
     eventually("a queue", async || broker.declare(&topology).await.ok()).await;
     let sent = broker.send_all(ids.iter().map(|id| Message::to_queue(&queue).id(*id))).await;
     assert!(sent.iter().all(Result::is_ok), "{sent:?}");
-    let (mut received, mut deliveries) = (Received::from(broker, &queue), Vec::new());
+    let mut received = Received::from(broker, &queue);
+    let mut deliveries = Vec::new();
     while deliveries.len() < ids.len() {
         let delivery = received.next().await;
         // A failover on a busy machine causes redeliveries.

@@ -35,7 +35,8 @@ fn require_json(context: &Context) -> Result {
 
 fn export(context: &Context) -> Result {
     require_json(context)?;
-    let (file, definitions) = (context.arguments.at(0), context.node.get::<Value>("/api/definitions")?);
+    let file = context.arguments.at(0);
+    let definitions = context.node.get::<Value>("/api/definitions")?;
     let warnings: Vec<ExportWarning> = serde_json::from_value(definitions[EXPORT_WARNINGS].clone()).unwrap_or_default();
     warnings.iter().for_each(|warning| warn(&format!("Warning: {warning}")));
     if file == "-" {

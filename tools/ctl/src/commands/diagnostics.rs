@@ -104,7 +104,8 @@ fn resolve(context: &Context) -> Result {
     if !context.arguments.flag("offline") && context.node.status_if_running()?.is_some() {
         context.node.require_local("the resolver")?;
     }
-    let (host, family) = (context.arguments.at(0), context.arguments.option("address-family").unwrap_or("ipv4"));
+    let host = context.arguments.at(0);
+    let family = context.arguments.option("address-family").unwrap_or("ipv4");
     let is_ipv4 = match family.to_lowercase().as_str() {
         "ipv4" => true,
         "ipv6" => false,

@@ -80,7 +80,9 @@ impl Term {
 
 /// Removes the whitespace and the final dot, and replaces each string by `$`. Also returns the strings.
 fn normalize(expression: &str) -> Option<(String, Vec<String>)> {
-    let (mut shape, mut strings, mut chars) = (String::new(), Vec::new(), expression.chars());
+    let mut shape = String::new();
+    let mut strings = Vec::new();
+    let mut chars = expression.chars();
     while let Some(next) = chars.next() {
         if next == '"' {
             let mut text = String::new();

@@ -178,7 +178,8 @@ fn ping(context: &Context) -> Result {
 }
 
 fn require_ready(context: &Context) -> Result {
-    let (name, reason) = (&context.status.name, context.status.not_serving.as_ref());
+    let name = &context.status.name;
+    let reason = context.status.not_serving.as_ref();
     let reason = reason.filter(|_| !context.status.awaits_peers);
     reason.map_or(Ok(()), |reason| Err(Error::Unavailable(format!("Node {name} does not serve clients: {reason}"))))
 }
@@ -266,7 +267,8 @@ fn connectivity(context: &Context) -> Result {
     let using = address.map(|address| format!(" using {address} for node IP address")).unwrap_or_default();
     context.inform(&format!("Testing TCP connections to all active listeners on node {{node}}{using} ..."))?;
     require_ready(context)?;
-    let (mut ports, remote) = (std::collections::BTreeSet::new(), context.node.remote_address());
+    let mut ports = std::collections::BTreeSet::new();
+    let remote = context.node.remote_address();
     for (_, listener) in &context.status.listeners {
         let own = match listener.ip() {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),

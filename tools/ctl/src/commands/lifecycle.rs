@@ -94,7 +94,8 @@ fn not_started(context: &Context, reason: &str) -> Error {
 
 /// Waits for the start of the node, and fails early if the process with the status `before` exits.
 fn await_start(context: &Context, before: Option<&NodeStatus>) -> Result {
-    let (mut start, mut reason) = (Start::default(), None);
+    let mut start = Start::default();
+    let mut reason = None;
     context.wait(|| {
         reason = start.obstacle(context)?;
         before.map_or(Ok(()), require_process)?;
@@ -124,7 +125,8 @@ fn is_alive(pid: u32) -> bool {
 }
 
 fn wait(context: &Context) -> Result {
-    let (file, given) = (context.arguments.optional(0), context.arguments.number::<u32>("pid"));
+    let file = context.arguments.optional(0);
+    let given = context.arguments.number::<u32>("pid");
     if file.is_some() == given.is_some() {
         return Err(Error::Usage("Expected either a pid file or --pid".to_owned()));
     }
@@ -142,7 +144,8 @@ fn wait(context: &Context) -> Result {
     context.progress(&format!("pid is {pid}"))?;
     context.inform("Waiting for applications 'rabbit_and_plugins' to start on node '{node}'")?;
     // The default timeout is for the pid file only, since a node may take long to read its data.
-    let (mut start, started) = (Start::default(), Instant::now());
+    let mut start = Start::default();
+    let started = Instant::now();
     while let Some(reason) = start.obstacle(context)? {
         pid = running().ok_or_else(|| Error::Failed(format!("Process {pid} is not running")))?;
         // Another process may have the ID in a stale file. A node opens its socket right after it writes the file.
@@ -276,7 +279,8 @@ fn reset(context: &Context, banner: &str, operation: &Operation) -> Result {
 }
 
 fn join_cluster(context: &Context) -> Result {
-    let (other, status) = (context.arguments.at(0), settled_status(context)?);
+    let other = context.arguments.at(0);
+    let status = settled_status(context)?;
     if resolve_node([status.name.as_str()], other).is_some() {
         return Err(Error::Failed(format!("cannot cluster node with itself: {}", status.name)));
     }

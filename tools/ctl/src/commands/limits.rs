@@ -67,7 +67,8 @@ fn list_of_users(context: &Context) -> Result {
 }
 
 fn clear_of_user(context: &Context) -> Result {
-    let (user, limit) = (context.arguments.at(0), context.arguments.at(1));
+    let user = context.arguments.at(0);
+    let limit = context.arguments.at(1);
     if limit == "all" {
         context.inform("Clearing all limits for user \"{0}\" ...")?;
         return context.node.delete(&api("user-limits", &[user])?, &[]);

@@ -79,7 +79,8 @@ fn queue_rows(context: &Context) -> Result<Vec<Value>> {
 
 fn unresponsive(context: &Context) -> Result {
     let columns = columns(context, "name", "durable auto_delete arguments pid")?;
-    let (started, timeout) = (Instant::now(), context.arguments.number("queue-timeout").unwrap_or(15));
+    let started = Instant::now();
+    let timeout = context.arguments.number("queue-timeout").unwrap_or(15);
     let mut rows = queue_rows(context)?;
     rows.retain(|row| is_down(row) && (!context.arguments.flag("local") || row["node"] == context.status.name));
     while !rows.is_empty() && started.elapsed().as_secs() < timeout {

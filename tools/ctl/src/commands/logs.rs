@@ -77,7 +77,9 @@ fn finish(result: io::Result<()>, path: &Path) -> Result {
 
 /// The position at which the last `lines` lines before `end` begin.
 fn start_of_last(file: &File, end: u64, lines: usize) -> io::Result<u64> {
-    let (mut buffer, mut position, mut seen) = ([0; 8192], end, 0);
+    let mut buffer = [0; 8192];
+    let mut position = end;
+    let mut seen = 0;
     while position > 0 {
         let length = position.min(buffer.len() as u64) as usize;
         position -= length as u64;
@@ -93,7 +95,8 @@ fn start_of_last(file: &File, end: u64, lines: usize) -> io::Result<u64> {
 }
 
 fn tail(context: &Context) -> Result {
-    let (path, lines) = (log_file(context)?, context.arguments.number("number").unwrap_or(50));
+    let path = log_file(context)?;
+    let lines = context.arguments.number("number").unwrap_or(50);
     context.inform(&format!("Last {lines} log lines on node {{node}} ..."))?;
     let print = || {
         let mut file = File::open(&path)?;
@@ -106,19 +109,22 @@ fn tail(context: &Context) -> Result {
 }
 
 fn stream(context: &Context) -> Result {
-    let (path, duration) = (log_file(context)?, context.arguments.number("duration").map(Duration::from_secs));
+    let path = log_file(context)?;
+    let duration = context.arguments.number("duration").map(Duration::from_secs);
     finish(follow(&path, duration), &path)
 }
 
 /// Copies new lines to standard output, also after the file was rotated or truncated.
 fn follow(path: &Path, duration: Option<Duration>) -> io::Result<()> {
-    let (mut file, started) = (File::open(path)?, Instant::now());
+    let mut file = File::open(path)?;
+    let started = Instant::now();
     file.seek(SeekFrom::End(0))?;
     while duration.is_none_or(|duration| started.elapsed() < duration) {
         std::thread::sleep(POLL);
         // Examined first, so that the copy includes the last lines of a rotated file.
         let current = path.metadata();
-        let (inode, position) = (file.metadata()?.ino(), file.stream_position()?);
+        let inode = file.metadata()?.ino();
+        let position = file.stream_position()?;
         io::copy(&mut file, &mut io::stdout())?;
         if current.is_ok_and(|current| current.ino() != inode || current.len() < position) {
             file = File::open(path)?;

@@ -116,7 +116,8 @@ fn rebalance(context: &Context) -> Result {
     }
     context.progress(&format!("Re-balancing leaders of {kind} queues..."))?;
     let pattern = |name| encode(context.arguments.option(name).unwrap_or_default());
-    let (vhosts, queues) = (pattern("vhost-pattern"), pattern("queue-pattern"));
+    let vhosts = pattern("vhost-pattern");
+    let queues = pattern("queue-pattern");
     let path = format!("/api/queues/rebalance?type={kind}&vhost_pattern={vhosts}&queue_pattern={queues}");
     let moves: Vec<MoveRow> = context.node.post(&path, String::new())?;
     let moved = context.wait(|| {

@@ -41,7 +41,8 @@ fn describe(policy: &Value) -> String {
 }
 
 fn check(context: &Context) -> Result {
-    let (regular, operator) = (mirroring(context, REGULAR)?, mirroring(context, OPERATOR)?);
+    let regular = mirroring(context, REGULAR)?;
+    let operator = mirroring(context, OPERATOR)?;
     let found: Vec<String> = regular.iter().chain(&operator).map(describe).collect();
     if found.is_empty() {
         return context.passed("Cluster reported no policies that enable classic queue mirroring");

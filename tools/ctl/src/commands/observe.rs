@@ -41,7 +41,8 @@ fn peek(context: &Context) -> Result {
     if queue["type"] == "stream" {
         return Err(Error::Unavailable("Cannot peek into a stream. Browse it on the management page.".to_owned()));
     }
-    let (vhost, name) = (encode(context.arguments.vhost()), encode(context.arguments.at(0)));
+    let vhost = encode(context.arguments.vhost());
+    let name = encode(context.arguments.at(0));
     let query = format!("vhost={vhost}&queue={name}&position={position}&truncate={MAX_PAYLOAD}");
     let message: Option<Value> = context.node.get(&format!("{}?{query}", control_paths::PEEK))?;
     let missing = || context.failed("Target queue does not have a message at that position".to_owned(), json!({}));
@@ -76,7 +77,8 @@ fn fields(message: &Value) -> Vec<(String, Value)> {
 }
 
 fn events(context: &Context) -> Result {
-    let (arguments, node) = (&context.arguments, &context.status.name);
+    let arguments = &context.arguments;
+    let node = &context.status.name;
     let pattern = arguments.option("pattern").unwrap_or(".*");
     Pattern::check(pattern).map_err(|error| Error::Usage(format!("Invalid pattern: {error}")))?;
     let pattern = Pattern::new(pattern);

@@ -87,9 +87,10 @@ fn list(context: &Context) -> Result {
     Pattern::check(pattern).map_err(|error| Error::Usage(format!("Invalid pattern: {error}")))?;
     let regex = Pattern::new(pattern);
     context.progress(&format!("Listing plugins with pattern \"{pattern}\" ..."))?;
-    let (explicit, active) = (explicit(context)?, active(context)?);
-    let (is_running, version) =
-        (context.node.status().is_ok_and(|status| !status.is_stopped), super::status::version(context));
+    let explicit = explicit(context)?;
+    let active = active(context)?;
+    let is_running = context.node.status().is_ok_and(|status| !status.is_stopped);
+    let version = super::status::version(context);
     context.node.require_local(FILE)?;
     let started = if is_running { running(context)? } else { Names::new() };
     let names = match (arguments.flag("implicitly-enabled"), arguments.flag("enabled")) {
@@ -99,7 +100,8 @@ fn list(context: &Context) -> Result {
     };
     let names: Vec<&String> = names.iter().filter(|name| regex.is_match(name)).collect();
     let width = names.iter().map(|name| name.len()).max().unwrap_or(0);
-    let (mut lines, mut rows) = (Vec::new(), Vec::<Value>::new());
+    let mut lines = Vec::new();
+    let mut rows = Vec::<Value>::new();
     let format = ["minimal", "verbose"].into_iter().find(|flag| arguments.flag(flag)).unwrap_or("normal");
     if format != "minimal" && !arguments.flag("silent") {
         let name = &context.status.name;
@@ -200,7 +202,8 @@ fn set(context: &Context) -> Result {
 
 /// Also disables the plugins that depend on the named ones.
 fn disable(context: &Context) -> Result {
-    let (names, mut kept) = (named(context, "Disabling", false)?, explicit(context)?);
+    let names = named(context, "Disabling", false)?;
+    let mut kept = explicit(context)?;
     if let Some(unknown) = names.iter().find(|name| plugins::support(name).is_none() && !kept.contains(*name)) {
         warn(&format!("Warning: plugin {unknown} not found"));
     }
@@ -275,8 +278,10 @@ fn warn_about_ports(context: &Context, added: &Names, removed: &Names) -> Result
 
 fn apply(context: &Context, wanted: &Names) -> Result {
     let is_online = is_online(context)?;
-    let (before, after) = (change(context, wanted, is_online)?, with_dependencies(wanted));
-    let (added, removed) = (&after - &before, &before - &after);
+    let before = change(context, wanted, is_online)?;
+    let after = with_dependencies(wanted);
+    let added = &after - &before;
+    let removed = &before - &after;
     let section = |verb: &str, names: &Names| {
         let names: String = names.iter().map(|name| format!("  {name}\n")).collect();
         if names.is_empty() { names } else { format!("The following plugins have been {verb}:\n{names}") }

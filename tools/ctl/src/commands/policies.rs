@@ -114,7 +114,8 @@ fn parameter(context: &Context) -> Result<String> {
 }
 
 fn list_parameters(context: &Context) -> Result {
-    let (vhost, mut rows) = (context.vhost()?, context.node.rows("/api/parameters")?);
+    let vhost = context.vhost()?;
+    let mut rows = context.node.rows("/api/parameters")?;
     rows.retain(|row| row["vhost"] == vhost);
     list(context, &["component", "name", "value"], &rows)
 }

@@ -120,7 +120,8 @@ fn members(queue: &Value) -> &[Value] {
 
 fn grow(context: &Context) -> Result {
     check_membership(context)?;
-    let (node, strategy) = (member(context, context.arguments.at(0))?, context.arguments.at(1));
+    let node = member(context, context.arguments.at(0))?;
+    let strategy = context.arguments.at(1);
     if !["all", "even"].contains(&strategy) {
         return Err(Error::Usage(format!("Strategy {strategy} is not supported: expected all or even")));
     }
@@ -130,7 +131,8 @@ fn grow(context: &Context) -> Result {
             .map(|()| Pattern::new(source))
             .map_err(|error| Error::Usage(format!("--{name}: {error}")))
     };
-    let (vhosts, names) = (pattern("vhost-pattern")?, pattern("queue-pattern")?);
+    let vhosts = pattern("vhost-pattern")?;
+    let names = pattern("queue-pattern")?;
     context.inform(&format!("Growing {{1}} {} on {{0}}...", kind(context).1))?;
     change_all(context, ADD, node, |queue| {
         members(queue).iter().all(|member| member != node)
@@ -207,7 +209,8 @@ fn transfer(context: &Context) -> Result {
     let (kind, _) = kind(context);
     let noun = if kind == "stream" { kind } else { "quorum queue" };
     context.inform(&format!("Transferring leadership of {noun} {{0}} to node {{1}}..."))?;
-    let (path, node) = (queue_of_type(context, kind)?, member(context, context.arguments.at(1))?);
+    let path = queue_of_type(context, kind)?;
+    let node = member(context, context.arguments.at(1))?;
     let is_leader = || -> Result<bool> {
         let queue: QueueRow = context.node.get(&path)?;
         let leads = |row: &QueueRow| row.leader.as_deref() == Some(node) && !super::lists::is_down_state(&row.state);

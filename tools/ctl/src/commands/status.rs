@@ -123,12 +123,15 @@ fn memory_breakdown(context: &Context) -> Result {
 }
 
 fn status(context: &Context) -> Result {
-    let (status, size) = (&context.status, sizes(context)?);
+    let status = &context.status;
+    let size = sizes(context)?;
     let NodeStatus { name, pid, uptime, is_under_maintenance, rabbitmq_version, resources, version, .. } = status;
     let plugins_file = context.node.environment.enabled_plugins_file().display().to_string();
     // A health check must not fail because this file has changed since the start.
     let plugins = plugins::running(context).unwrap_or_default();
-    let (alarms, listeners, data) = (alarms(context, false), own_listeners(status), status.data.display().to_string());
+    let alarms = alarms(context, false);
+    let listeners = own_listeners(status);
+    let data = status.data.display().to_string();
     let mut runtime = vec![
         format!("OS PID: {pid}"),
         "OS: Linux".to_owned(),
@@ -210,7 +213,8 @@ fn cluster_status(context: &Context) -> Result {
         path.and_then(|path| context.node.get::<Value>(&path).ok()).map_or(Value::Null, |row| row["processors"].clone())
     };
     let maintenance = |node: &NodeRow| if node.drained { "marked for maintenance" } else { "not under maintenance" };
-    let (flags, alarms) = (context.node.rows("/api/feature-flags")?, alarms(context, false));
+    let flags = context.node.rows("/api/feature-flags")?;
+    let alarms = alarms(context, false);
     let version = &context.status.rabbitmq_version;
     let warren = |node: &NodeRow| node.version.clone().unwrap_or_default();
     let lines = |line: &dyn Fn(&NodeRow) -> String| running.iter().map(|node| line(node)).collect();

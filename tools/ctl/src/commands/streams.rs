@@ -115,7 +115,8 @@ fn group_name(context: &Context) -> [&str; 2] {
 
 /// The members of the group that the options name.
 fn group(context: &Context) -> Result<Vec<Value>> {
-    let ([stream, reference], mut members) = (group_name(context), members(context)?);
+    let [stream, reference] = group_name(context);
+    let mut members = members(context)?;
     members.retain(|row| row["queue"]["name"] == stream && row["properties"]["name"] == reference);
     if members.is_empty() { Err(Error::Unavailable("The group does not exist".to_owned())) } else { Ok(members) }
 }
@@ -181,7 +182,8 @@ fn status(context: &Context) -> Result {
 fn groups(context: &Context) -> Result {
     let columns = columns(context, "stream reference consumers", "")?;
     context.inform("Listing stream consumer groups ...")?;
-    let (members, mut groups) = (members(context)?, BTreeMap::<_, u64>::new());
+    let members = members(context)?;
+    let mut groups = BTreeMap::<_, u64>::new();
     for row in &members {
         *groups.entry((text(&row["queue"]["name"]), text(&row["properties"]["name"]))).or_default() += 1;
     }

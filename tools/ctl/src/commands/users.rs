@@ -105,7 +105,8 @@ fn list(context: &Context) -> Result {
 
 /// RabbitMQ's form: four bytes of salt, followed by the hash of the salt and the password.
 fn hash(context: &Context) -> Result {
-    let (salt, password): ([u8; 4], _) = (rand::random(), password(context, 0)?);
+    let salt: [u8; 4] = rand::random();
+    let password = password(context, 0)?;
     context.inform(if context.arguments.positional.is_empty() {
         "Will hash provided password"
     } else {

@@ -68,7 +68,8 @@ impl Chaos {
     ) -> Result<Site, DrillError> {
         let mut setup = self.plain_setup(1);
         setup.settings.extend_from_slice(settings);
-        let (site, file) = (Site::new(Local::set_up(setup, self.say)?, self.say), definitions(flows));
+        let site = Site::new(Local::set_up(setup, self.say)?, self.say);
+        let file = definitions(flows);
         self.await_value("the definitions of the restore", || {
             site.client(0).post::<IgnoredAny>("/api/definitions", &file).map_err(|it| it.to_string())
         })?;
@@ -83,7 +84,8 @@ impl Chaos {
         lacks: impl Fn(&Running) -> Option<String>,
     ) -> Result<(), DrillError> {
         let describe = |running: &Arc<Running>| {
-            let (lack, error) = (lacks(running)?, running.last_error.lock().clone());
+            let lack = lacks(running)?;
+            let error = running.last_error.lock().clone();
             Some(format!("{}: {lack} (last error: {})", running.flow.name, error.as_deref().unwrap_or("none")))
         };
         self.eventually(what, || {
@@ -165,7 +167,9 @@ impl Site {
             let is_expected = self.was_damaged || incident.text.contains("possibly committed");
             let is_of_victim = self.victims.explain(&incident);
             if !is_of_victim.unwrap_or(is_expected) {
-                let (node, kind, text) = (incident.node, incident.kind, incident.text);
+                let node = incident.node;
+                let kind = incident.kind;
+                let text = incident.text;
                 return Err(DrillError::Violation(format!(
                     "{node} reports an incident without damage: {kind}: {text}"
                 )));
@@ -274,7 +278,8 @@ impl Run<'_> {
     /// operations, and has all its definitions.
     pub(super) fn settle(&mut self) -> Result<(), DrillError> {
         self.heal()?;
-        let (chaos, is_current) = (self.chaos, self.is_current());
+        let chaos = self.chaos;
+        let is_current = self.is_current();
         self.await_health(is_current)?;
         for index in 0..self.sites.len() {
             if is_current && self.sites[index].damaged.is_some() {
@@ -307,7 +312,8 @@ impl Run<'_> {
             chaos.eventually("the state before the next operations", || Ok(site.note_state(is_current)))?;
             chaos.eventually("the counters of the queues", || site.check_exits_of_messages(&self.flows))?;
             site.faulty_disks.clear();
-            (site.damaged, site.is_applying) = (None, false);
+            site.damaged = None;
+            site.is_applying = false;
         }
         self.publish_endpoints();
         self.settle_archive()

@@ -28,7 +28,8 @@ impl Site {
 
     /// `is_upgraded` is true if all nodes run the build under test.
     pub(super) fn fault(&mut self, step: &Step, is_upgraded: bool) -> Result<bool, FaultError> {
-        let (all, node) = (self.names(), self.node(step.node).name.clone());
+        let all = self.names();
+        let node = self.node(step.node).name.clone();
         let others: Vec<&String> = all.iter().filter(|other| **other != node).collect();
         let is_awake = !self.is_open(&Fault::Start(node.clone())) && !self.is_open(&Fault::Thaw(node.clone()));
         let is_disk_intact =
@@ -99,7 +100,8 @@ impl Run<'_> {
     pub(super) fn damage(&mut self, step: &Step, damage: Option<Damage>) -> Result<bool, DrillError> {
         self.settle()?;
         let site = &mut self.sites[step.site];
-        let (node, seed) = (site.node(step.node).name.clone(), u64::from(step.choice));
+        let node = site.node(step.node).name.clone();
+        let seed = u64::from(step.choice);
         if damage == Some(Damage::RollBack) {
             site.kill(std::slice::from_ref(&node))?;
             site.inject(&[Fault::Damage(node.clone(), Damage::SaveDatabase, seed)])?;
@@ -120,7 +122,8 @@ impl Run<'_> {
         };
         if has_applied {
             site.expect_disk_errors(&node);
-            (site.damaged, site.was_damaged) = (Some(node.clone()), true);
+            site.damaged = Some(node.clone());
+            site.was_damaged = true;
         }
         if has_applied && damage == Some(Damage::RollBack) && crashed.len() > 1 && step.choice.is_multiple_of(4) {
             // It finds no node that knows of the rollback.

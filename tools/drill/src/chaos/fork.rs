@@ -14,8 +14,10 @@ const REFUSAL: &str = "were rolled back";
 impl Run<'_> {
     pub(super) fn restore_majority(&mut self, step: &Step) -> Result<bool, DrillError> {
         self.settle()?;
-        let (chaos, site) = (self.chaos, &mut self.sites[0]);
-        let (all, intact) = (site.names(), site.node(step.node).name.clone());
+        let chaos = self.chaos;
+        let site = &mut self.sites[0];
+        let all = site.names();
+        let intact = site.node(step.node).name.clone();
         if all.len() != 3 {
             return Ok(false);
         }
@@ -50,7 +52,8 @@ impl Run<'_> {
             let has_refused = site.local.log(site.node(step.node)).matches(REFUSAL).count() > refusals;
             Ok(has_refused.then_some(()).ok_or_else(|| "its log has no refusal".to_owned()))
         })?;
-        let (fault, observed) = (format!("restore {}", restored.join(" and ")), format!("{intact} refuses to join"));
+        let fault = format!("restore {}", restored.join(" and "));
+        let observed = format!("{intact} refuses to join");
         site.record(Evidence { fault, observed });
         site.kill(&all)?;
         site.inject(&on_disks(Damage::SwapDirectory))?;

@@ -127,7 +127,8 @@ impl Site {
     /// describes that operation.
     pub(super) fn confirm_operations(&mut self, is_selected: fn(&Goal) -> bool) -> Result<(), String> {
         while let Some(index) = self.operations.iter().position(|operation| is_selected(&operation.goal)) {
-            let (client, is_standby) = (self.client(0), self.is_standby()?);
+            let client = self.client(0);
+            let is_standby = self.is_standby()?;
             let Operation { goal, command } = &mut self.operations[index];
             let fault = if command.is_empty() { "join".to_owned() } else { format!("warren {}", command.join(" ")) };
             let is_refused = is_standby && matches!(goal, Goal::Policies(_) | Goal::Limits(_));

@@ -91,7 +91,8 @@ impl Chaos {
     /// # Errors
     /// The nodes cannot be set up, or the user interrupts.
     pub fn run(&self, schedule: &Schedule) -> Result<Outcome, DrillError> {
-        let (begin, mut run) = (Instant::now(), Run::new(self, schedule)?);
+        let begin = Instant::now();
+        let mut run = Run::new(self, schedule)?;
         let failure = failure_of(&mut run)?;
         let mut outcome = Outcome {
             seed: schedule.seed,
@@ -109,7 +110,8 @@ impl Chaos {
         (self.say)(&format!("failed: {failure}"));
         run.sites.iter_mut().for_each(|site| site.local.keep());
         run.archive.iter_mut().for_each(|archive| archive.keep(self.say));
-        let (path, mut executed) = (run.sites[0].directory().join("schedule.toml"), schedule.clone());
+        let path = run.sites[0].directory().join("schedule.toml");
+        let mut executed = schedule.clone();
         executed.step.truncate(run.executed);
         drop(run);
         let save = |schedule: &Schedule| std::fs::write(&path, schedule.to_toml()).map_err(FaultError::file(&path));
@@ -134,8 +136,8 @@ fn failure_of(run: &mut Run<'_>) -> Result<Option<String>, DrillError> {
         Err(error) if error.is_interrupt() => Err(DrillError::Interrupted),
         Err(error) => {
             // A panic is often the cause of a timeout.
-            let (mut failure, error) =
-                (run.sites.iter().flat_map(|site| site.local.bugs()).collect::<Vec<_>>(), error.to_string());
+            let mut failure = run.sites.iter().flat_map(|site| site.local.bugs()).collect::<Vec<_>>();
+            let error = error.to_string();
             if !failure.contains(&error) {
                 failure.push(error);
             }

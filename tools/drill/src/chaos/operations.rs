@@ -54,8 +54,10 @@ impl Drop for Backup {
 
 impl Run<'_> {
     pub(super) fn operate(&mut self, step: &Step) -> Result<bool, DrillError> {
-        let (topology, site) = (self.schedule.topology, &mut self.sites[step.site]);
-        let (node, count) = (site.node(step.node).name.clone(), site.nodes().len());
+        let topology = self.schedule.topology;
+        let site = &mut self.sites[step.site];
+        let node = site.node(step.node).name.clone();
+        let count = site.nodes().len();
         match step.action {
             Action::Declare => return Ok(self.define(step, 1)),
             Action::Import => return Ok(self.define(step, IMPORTERS)),
@@ -128,7 +130,8 @@ impl Run<'_> {
 
     /// Writes a site's policy file, and returns its path.
     pub(super) fn write_policies(&self, index: usize) -> Result<String, FaultError> {
-        let (site, peer) = (&self.sites[index], self.peers.get(index).map_or(&[][..], Vec::as_slice));
+        let site = &self.sites[index];
+        let peer = self.peers.get(index).map_or(&[][..], Vec::as_slice);
         let path = site.directory().join(format!("policies-{}.toml", self.executed));
         let text = self.schedule.topology.policy_file(index, site.policies, peer);
         std::fs::write(&path, text).map_err(FaultError::file(&path))?;
@@ -149,7 +152,8 @@ impl Run<'_> {
     /// Declares queues, exchanges and policies, while `importers` nodes import one file with others. Returns whether
     /// any was acknowledged.
     fn define(&mut self, step: &Step, importers: usize) -> bool {
-        let (executed, site) = (self.executed, &mut self.sites[step.site]);
+        let executed = self.executed;
+        let site = &mut self.sites[step.site];
         let object = |name: &str| {
             json!({
                 "name": name, "vhost": "/", "durable": true, "auto_delete": false, "arguments": {}, "type": "direct",
@@ -179,7 +183,8 @@ impl Run<'_> {
         };
         let clients: Vec<_> = (0..importers + sections.len()).map(|nth| site.client(step.node + nth)).collect();
         let acknowledged: Vec<String> = std::thread::scope(|scope| {
-            let (import, declare) = (&import, &declare);
+            let import = &import;
+            let declare = &declare;
             let threads: Vec<_> = (clients.iter().enumerate())
                 .map(|(nth, client)| {
                     scope.spawn(move || sections.get(nth).map_or_else(|| import(client), |it| declare(client, it)))
@@ -226,7 +231,8 @@ impl Run<'_> {
                 site.heal()?;
                 // A node that may exit has no program to observe.
                 if let Some(program) = process::running(site.node(node)).and_then(process::server_program) {
-                    let (fault, observed) = (format!("upgrade {name}"), format!("the node runs {}", program.display()));
+                    let fault = format!("upgrade {name}");
+                    let observed = format!("the node runs {}", program.display());
                     if program == earlier {
                         return Err(FaultError::NoEffect { fault, observed }.into());
                     }

@@ -222,7 +222,8 @@ impl Run<'_> {
             for (node, uri) in nodes.iter().cloned() {
                 probes.spawn_on(async move { (node, probe(uri, limit, timeout).await) }, runtime);
             }
-            let (mut slowest, mut errors) = (None::<Service>, Vec::new());
+            let mut slowest = None::<Service>;
+            let mut errors = Vec::new();
             while let Some(ended) = runtime.block_on(probes.join_next()) {
                 match ended.map_err(|error| error.to_string())? {
                     (node, Ok((median, done))) if !needs_all => return Ok(Service { node, median, done }),

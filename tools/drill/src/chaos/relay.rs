@@ -32,7 +32,8 @@ impl Relay {
     /// Returns a new address that leads to `target`.
     pub(super) fn open(&mut self, target: SocketAddr, runtime: &Handle) -> io::Result<SocketAddr> {
         let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
-        let (address, is_cut) = (listener.local_addr()?, self.is_cut.subscribe());
+        let address = listener.local_addr()?;
+        let is_cut = self.is_cut.subscribe();
         let connections = Arc::clone(&self.connections);
         let accept = async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn only_the_cut_of_a_relay_in_use_has_an_effect() {
-        let (runtime, mut relay) = (tokio::runtime::Runtime::new().unwrap(), Relay::default());
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let mut relay = Relay::default();
         let target = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = relay.open(target.local_addr().unwrap(), runtime.handle()).unwrap();
         assert!(matches!(relay.observe_cut(), Observation::Pending(_)));

@@ -238,10 +238,12 @@ impl<'a> Run<'a> {
             self.sites[0].record(evidence);
         }
         self.await_offloading()?;
-        let (begin, mut tested) = (Instant::now(), Vec::new());
+        let begin = Instant::now();
+        let mut tested = Vec::new();
         for step in &self.schedule.step {
             self.executed += 1;
-            let (site, node) = (self.schedule.topology.sites()[step.site], &self.sites[step.site].node(step.node).name);
+            let site = self.schedule.topology.sites()[step.site];
+            let node = &self.sites[step.site].node(step.node).name;
             let place = if step.action.is_repair() { String::new() } else { format!(" at {site} {node}") };
             (self.chaos.say)(&format!("{:6.1} s  {}{place}", begin.elapsed().as_secs_f64(), step.action));
             if let Some(reason) = self.obstacle(step) {
@@ -313,7 +315,8 @@ impl<'a> Run<'a> {
 
     /// Creates the policies, the flows' objects and the links.
     fn provision(&mut self) -> Result<(), DrillError> {
-        let (chaos, topology) = (self.chaos, self.schedule.topology);
+        let chaos = self.chaos;
+        let topology = self.schedule.topology;
         let mut file = definitions(self.flows.iter().map(|running| &running.flow));
         if topology == Topology::Sites {
             for other in self.sites.iter().rev() {
@@ -332,7 +335,8 @@ impl<'a> Run<'a> {
                 return chaos.eventually("the standby", || Ok(site.run(&follow)));
             }
             if let Some(uris) = self.peers.get(index) {
-                let (name, value) = (topology.sites()[1 - index], json!({"uri": uris, "reconnect-delay": 1}));
+                let name = topology.sites()[1 - index];
+                let value = json!({"uri": uris, "reconnect-delay": 1});
                 file["parameters"] =
                     json!([{"component": "federation-upstream", "vhost": "/", "name": name, "value": value}]);
             }

@@ -290,11 +290,13 @@ impl Schedule {
         if seed.is_multiple_of(SCENARIO_SEEDS) && !upgrades {
             actions.extend(Action::SCENARIOS.choose(random).filter(|it| it.fits(topology, upgrades)));
         }
-        let (mut step, mut open_faults) = (Vec::new(), 0);
+        let mut step = Vec::new();
+        let mut open_faults = 0;
         let mut push = |action: Action, random: &mut StdRng| {
             let pause_ms = PAUSES.choose_weighted(random, |pause| pause.1).map_or(0, |pause| pause.0);
             let pause_ms = if action.needs_repair() { pause_ms } else { pause_ms.min(1200) };
-            let (site, node) = (random.random_range(0..topology.sites().len()), random.random_range(0..60));
+            let site = random.random_range(0..topology.sites().len());
+            let node = random.random_range(0..60);
             step.push(Step { action, site, node, choice: random.random_range(0..1_000_000), pause_ms });
         };
         let while_upgrading: Vec<Action> = actions.iter().copied().filter(|it| it.suits_earlier_releases()).collect();
@@ -410,10 +412,12 @@ impl Schedule {
         mut attempts: usize,
         mut still_fails: impl FnMut(&Self) -> Result<bool, E>,
     ) -> Result<Self, E> {
-        let (mut size, mut start) = (self.step.len().div_ceil(2), 0);
+        let mut size = self.step.len().div_ceil(2);
+        let mut start = 0;
         while attempts > 0 && size > 0 {
             if start >= self.step.len() {
-                (size, start) = (size / 2, 0);
+                size = size / 2;
+                start = 0;
                 continue;
             }
             let mut shorter = self.clone();

@@ -151,7 +151,8 @@ impl Deployed {
     }
 
     fn apply(&self, fault: &Fault) -> Result<(), FaultError> {
-        let (here, vhost) = (&self.here, self.here.vhost().to_owned());
+        let here = &self.here;
+        let vhost = self.here.vhost().to_owned();
         let drain = |node: &str| format!("/api/nodes/{}/drain", encode(node));
         match fault {
             Fault::Kill(node) => self.run(Action::Kill, node),
@@ -188,7 +189,8 @@ impl Deployed {
     /// Waits until this site has replicated the queues again, because a failback is refused before that. After the
     /// timeout, that refusal is the best explanation.
     fn give_back(&self) -> Result<(), FaultError> {
-        let (other, deadline) = (self.other()?, Instant::now() + self.deployment.timeout.max(EFFECT_TIMEOUT));
+        let other = self.other()?;
+        let deadline = Instant::now() + self.deployment.timeout.max(EFFECT_TIMEOUT);
         while !safety::has_caught_up(other, &self.here) && Instant::now() < deadline {
             std::thread::sleep(WATCH_INTERVAL);
         }
@@ -286,7 +288,9 @@ impl Deployed {
 
     /// Logs each node that fails or returns, and describes them all at the end.
     fn watch(&self, time: Duration) -> Result<String, FaultError> {
-        let (start, mut down, mut events) = (Instant::now(), BTreeSet::new(), Vec::new());
+        let start = Instant::now();
+        let mut down = BTreeSet::new();
+        let mut events = Vec::new();
         while start.elapsed() < time {
             if self.interrupts.count() > 0 {
                 return Err(FaultError::Interrupted);

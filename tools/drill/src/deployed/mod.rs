@@ -88,7 +88,8 @@ impl Deployed {
         deployment.commands.check_nodes(&here.view()?.nodes)?;
         let scope = Scope::find(&here, deployment.policy.as_deref(), &deployment.queue_prefix)?;
         if scope.path != Path::Local && other.is_none() {
-            let (policy, mode) = (scope.policy.as_deref().unwrap_or_default(), &scope.mode);
+            let policy = scope.policy.as_deref().unwrap_or_default();
+            let mode = &scope.mode;
             return Err(FaultError::Refused(format!(
                 "policy '{policy}' has the mode {mode}: name its other end with --other-node or --other-uri"
             )));

@@ -57,8 +57,8 @@ async fn find_queue(uri: &Uri, name: &ShortStr) -> Result<(), ClientError> {
 /// Publishes a message without a stamp, which the drill's consumer ignores.
 async fn probe(uri: &Uri, exchange: &ShortStr) -> Result<(), ClientError> {
     let mut client = connect(uri).await?;
-    let (publish, frame_max) =
-        (basic::Publish { exchange: exchange.clone(), ..Default::default() }, client.frame_max());
+    let publish = basic::Publish { exchange: exchange.clone(), ..Default::default() };
+    let frame_max = client.frame_max();
     client.out.publish(CHANNEL, &publish, &PropertiesBuilder::default().encode(), &Bytes::new(), frame_max);
     client.close().await
 }
@@ -125,7 +125,8 @@ impl Deployed {
         let Some(topology) = self.topology.as_ref().filter(|_| self.scope.path == Path::InboundExchange) else {
             return Ok(None);
         };
-        let (name, far) = (topology.queue_of(0), self.other()?.check_login(&self.runtime)?);
+        let name = topology.queue_of(0);
+        let far = self.other()?.check_login(&self.runtime)?;
         self.runtime.block_on(declare_exchange(&self.here.check_login(&self.runtime)?, &name, true))?;
         Evidence::collect(&"link the exchanges", self.deployment.timeout, &self.interrupts, || {
             self.runtime.block_on(probe(&far, &name))?;

@@ -32,7 +32,8 @@ fn refuse(reason: impl Into<String>) -> Result<(), FaultError> {
 
 /// What keeps the cluster from tolerating a failure. With `is_strict`, also what `warren status --strict` adds.
 fn problems(site: &Site, is_strict: bool) -> Result<Vec<String>, FaultError> {
-    let (view, mut problems) = (site.view()?, Vec::new());
+    let view = site.view()?;
+    let mut problems = Vec::new();
     problems.extend(view.raft_leader.is_none().then(|| "the catalog has no leader".to_owned()));
     for node in &view.nodes {
         problems.extend((!node.alive).then(|| format!("{} is down", node.name)));
@@ -87,7 +88,8 @@ fn await_none(
 /// Checks that `other` is a healthy standby of `here`.
 pub(super) fn check_standby(here: &Site, other: &Site) -> Result<(), FaultError> {
     let [active, standby] = [here, other].map(|site| site.ask(|client| client.get::<StandbyView>("/api/standby", &[])));
-    let (active, standby) = (active?, standby?);
+    let active = active?;
+    let standby = standby?;
     if active.role != Role::Active || standby.role != Role::Standby || standby.other.as_ref() != Some(&active.site) {
         return refuse(format!("site '{}' is not the standby of site '{}'", standby.site.name, active.site.name));
     }

@@ -71,7 +71,8 @@ fn policies(site: &Site, vhost: &str) -> Result<Vec<Listed>, FaultError> {
 
 /// A start that names may have to match a pattern: its leading literal, with the first of any alternatives.
 fn literal(pattern: &str) -> String {
-    let (mut literal, mut rest) = (String::new(), pattern.trim_start_matches('^').chars());
+    let mut literal = String::new();
+    let mut rest = pattern.trim_start_matches('^').chars();
     while let Some(next) = rest.next() {
         match next {
             '\\' => match rest.next().filter(char::is_ascii_punctuation) {
@@ -130,7 +131,8 @@ impl Scope {
 
     /// Checks the real names before anything is declared. A link of another policy might take the messages elsewhere.
     pub(super) fn check_name(&self, site: &Site, topology: &Topology) -> Result<(), FaultError> {
-        let (all, kind) = (policies(site, site.vhost())?, format!("{}_queues", self.queue_type));
+        let all = policies(site, site.vhost())?;
+        let kind = format!("{}_queues", self.queue_type);
         let winner = |kind: &str, name: &str| all.iter().find(|policy| policy.matches(kind, name));
         for name in (0..topology.queues).map(|nth| topology.queue_of(nth).to_string()) {
             let is_right = match self.path {
@@ -150,7 +152,8 @@ impl Scope {
 
     pub(super) fn describe(&self, vhost: &str) -> Vec<String> {
         let policy = self.policy.as_ref().map_or_else(|| "no policy".to_owned(), |name| format!("policy '{name}'"));
-        let (prefix, mode) = (&self.prefix, &self.mode);
+        let prefix = &self.prefix;
+        let mode = &self.mode;
         let path = match self.path {
             Path::Local => None,
             Path::Outbound => {

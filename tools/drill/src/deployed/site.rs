@@ -55,17 +55,20 @@ impl Login {
     }
 
     fn uri(&self, authority: &str, is_tls: bool) -> Uri {
-        let (authorities, server_name) = (self.authorities.clone(), ServerName::Host);
+        let authorities = self.authorities.clone();
+        let server_name = ServerName::Host;
         let tls =
             is_tls.then_some(TlsOptions { authorities, identity: None, key_password: None, verify: true, server_name });
-        let (username, password) = (self.username.clone(), self.password.expose().to_owned());
+        let username = self.username.clone();
+        let password = self.password.expose().to_owned();
         Uri { username, password, vhost: self.vhost.clone(), tls, ..Uri::guest(authority) }
     }
 
     fn complete(&self, text: &str) -> Result<Uri, FaultError> {
         let mut uri = Uri::read(text, &self.vhost).map_err(|error| FaultError::Refused(error.to_string()))?;
         if !text.contains('@') {
-            (uri.username, uri.password) = (self.username.clone(), self.password.expose().to_owned());
+            uri.username = self.username.clone();
+            uri.password = self.password.expose().to_owned();
         }
         if let Some(tls) = uri.tls.as_mut().filter(|tls| tls.authorities.is_none()) {
             tls.authorities.clone_from(&self.authorities);
@@ -226,7 +229,8 @@ impl Site {
         let mut last = FaultError::Refused("the other site's API is needed: give --other-node".to_owned());
         let first = self.current.load(Relaxed);
         for index in (first..).take(self.urls.len().max(ATTEMPTS)).filter_map(|nth| nth.checked_rem(self.urls.len())) {
-            let (url, mut client) = (&self.urls[index].0, self.urls[index].1.lock());
+            let url = &self.urls[index].0;
+            let mut client = self.urls[index].1.lock();
             match request(&client) {
                 Err(error) if error.status().is_none_or(|status| status >= 500) => {
                     // A load balancer keeps a connection on its node, so only a new one can reach another node.

@@ -69,7 +69,8 @@ pub(crate) fn reports_clock(node: &Node) -> bool {
 
 fn set(directory: &Path, seconds: i64) -> Result<(), FaultError> {
     // A running node must never read an empty file.
-    let (clock, new) = (directory.join(CLOCK), directory.join(CLOCK).with_extension("new"));
+    let clock = directory.join(CLOCK);
+    let new = directory.join(CLOCK).with_extension("new");
     fs::write(&new, format!("{seconds:+}\n")).and_then(|()| fs::rename(&new, &clock)).map_err(FaultError::file(&clock))
 }
 
@@ -84,7 +85,8 @@ impl Reading {
     /// Offsets are whole seconds, so a reading counts only if it rules out the neighbouring ones.
     fn compare(&self, seconds: i64) -> Observation {
         let error = Duration::from_millis(self.ahead_ms.abs_diff(seconds.saturating_mul(1000))) + self.round_trip / 2;
-        let (ahead, margin) = (self.ahead_ms as f64 / 1000.0, self.round_trip.as_secs_f64() / 2.0);
+        let ahead = self.ahead_ms as f64 / 1000.0;
+        let margin = self.round_trip.as_secs_f64() / 2.0;
         let state = format!("the node reports its clock at {ahead:+.2} s (± {margin:.2} s)");
         Observation::of(error < Duration::from_secs(1), state)
     }
@@ -95,7 +97,8 @@ fn read(node: &Node) -> Result<Reading, Box<dyn std::error::Error>> {
     let secret = node.config.cluster.secret_file.as_deref();
     let trust = secret.map_or_else(|| Ok(Trust::everybody()), |file| Trust::read(file, false))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (address, asked) = (node.config.membership.listen.to_string(), Instant::now());
+    let address = node.config.membership.listen.to_string();
+    let asked = Instant::now();
     let info = runtime.block_on(warren_membership::probe(&address, &trust))?.ok_or("its release is too old")?;
     Ok(Reading { ahead_ms: info.ahead, round_trip: asked.elapsed() })
 }

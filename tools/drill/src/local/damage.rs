@@ -76,7 +76,8 @@ impl Sample {
 
     fn observe(&self) -> Result<Observation, FaultError> {
         let now = Self::take(&self.path, self.position, self.length)?.bytes;
-        let (name, end) = (self.path.file_name().unwrap_or_default().display(), self.position + self.length);
+        let name = self.path.file_name().unwrap_or_default().display();
+        let end = self.position + self.length;
         let part = if self.length == 0 { name.to_string() } else { format!("{name} at {}..{end}", self.position) };
         let state = match (&self.bytes, &now) {
             (before, now) if before == now => "is unchanged",
@@ -125,7 +126,8 @@ impl Damage {
 
     /// Damages a data directory. `copy` is the place of the saved database or directory.
     pub(super) fn inflict(self, data: &Path, copy: &Path, seed: u64) -> Result<Vec<Sample>, FaultError> {
-        let (database, random) = (data.join("db"), &mut SmallRng::seed_from_u64(seed));
+        let database = data.join("db");
+        let random = &mut SmallRng::seed_from_u64(seed);
         let mut segments = files(&data.join("segments"));
         segments.retain(|(_, length)| *length >= BLOCK);
         let samples = match self {

@@ -36,7 +36,8 @@ impl Delay {
     /// The system's error.
     pub(super) fn start(namespace: &str, delay: Duration) -> Result<Self, FaultError> {
         let stopped = Arc::new(AtomicBool::new(false));
-        let (namespace, until) = (namespace.to_owned(), Arc::clone(&stopped));
+        let namespace = namespace.to_owned();
+        let until = Arc::clone(&stopped);
         let (ready, opened) = std::sync::mpsc::sync_channel(1);
         // Only the calling thread moves into the namespace, so it must be a separate one.
         let thread = std::thread::spawn(move || match open(&namespace) {

@@ -99,7 +99,8 @@ pub(super) fn cycle_power(directory: &Path) -> Result<Check, FaultError> {
 }
 
 fn cycle_power_once(directory: &Path) -> Result<Observation, FaultError> {
-    let (marker, content) = (directory.join("unsynced"), rand::random::<[u8; 16]>());
+    let marker = directory.join("unsynced");
+    let content = rand::random::<[u8; 16]>();
     // A disk that is full or has failed takes no marker.
     let is_marked = fs::write(&marker, content).is_ok();
     // This fails if the file system is shut down already. The trial write decides.
@@ -214,7 +215,8 @@ mod tests {
     fn only_the_expected_error_is_evidence() {
         let directory = tempfile::tempdir().unwrap();
         let is_effect = |directory: &Path, expected| matches!(try_write(directory, expected), Observation::Effect(_));
-        let (working, missing) = (directory.path(), &directory.path().join("missing"));
+        let working = directory.path();
+        let missing = &directory.path().join("missing");
         assert!(is_effect(working, None) && is_effect(missing, Some(Errno::NOENT)));
         assert!(!is_effect(working, Some(Errno::NOSPC)) && !is_effect(working, Some(Errno::IO)));
         assert!(!is_effect(missing, Some(Errno::NOSPC)) && !is_effect(missing, None));

@@ -22,7 +22,8 @@ impl Local {
     }
 
     fn observe(&mut self, fault: &Fault, mut check: Check) -> Result<Evidence, FaultError> {
-        let (timeout, interrupts) = (self.setup.timeout.max(PROCESS_TIMEOUT), self.setup.interrupts.clone());
+        let timeout = self.setup.timeout.max(PROCESS_TIMEOUT);
+        let interrupts = self.setup.interrupts.clone();
         let evidence = Evidence::collect(fault, timeout, &interrupts, || check(self));
         if let (Err(FaultError::NoEffect { .. }), Fault::Stop(node)) = (&evidence, fault) {
             // Otherwise the node could not be started again. The failed stop is the error to report.
@@ -58,7 +59,8 @@ impl Local {
                 self.network()?.block(node, *traffic)
             }
             Fault::Cut(from, to) => {
-                let (from, to) = (self.index_of(from)?, self.index_of(to)?);
+                let from = self.index_of(from)?;
+                let to = self.index_of(to)?;
                 self.network()?.cut(from, to)
             }
             Fault::Heal => self.network()?.heal(),

@@ -28,7 +28,8 @@ impl Local {
 
     /// The part of a node's log that was written during the drill.
     pub(crate) fn log(&self, node: &Node) -> String {
-        let (start, mut bytes) = (self.log_starts.get(&node.name).copied().unwrap_or(0), Vec::new());
+        let start = self.log_starts.get(&node.name).copied().unwrap_or(0);
+        let mut bytes = Vec::new();
         // A node that has never run has no log.
         let _ = File::open(node.log_file()).and_then(|mut file| {
             file.seek(SeekFrom::Start(start))?;
@@ -68,7 +69,8 @@ mod tests {
     #[test]
     fn damage_explains_only_lost_entries() {
         let incident = |text| format!("ERROR {text} incident=\"violated-invariant\" queue=3 count=1");
-        let (lost, undecodable) = (incident(LOST_ENTRIES), incident("entry 7 cannot be decoded"));
+        let lost = incident(LOST_ENTRIES);
+        let undecodable = incident("entry 7 cannot be decoded");
         assert_eq!((first_bug(&lost, false), first_bug(&lost, true)), (Some(lost), None));
         assert_eq!(first_bug(&undecodable, true), Some(undecodable));
     }

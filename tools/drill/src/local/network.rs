@@ -104,8 +104,9 @@ impl Network {
         run("ip", &["link", "set", &bridge, "up"])?;
         network.assign_address(&[], &bridge, host(network.subnet, HOST_OCTET))?;
         for (node, address) in network.addresses.iter().enumerate() {
-            let (namespace, outer, inner) =
-                (network.namespace(node), network.end(node), format!("{}i", network.end(node)));
+            let namespace = network.namespace(node);
+            let outer = network.end(node);
+            let inner = format!("{}i", network.end(node));
             run("ip", &["netns", "add", &namespace])?;
             run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", &inner])?;
             run("ip", &["link", "set", &inner, "netns", &namespace])?;
@@ -121,7 +122,8 @@ impl Network {
 
     /// Gives a device its address, and a route to the other nodes.
     fn assign_address(&self, within: &[&str], device: &str, address: IpAddr) -> Result<(), FaultError> {
-        let (own, subnet) = (format!("{address}/24"), format!("{}/24", host(self.subnet, 0)));
+        let own = format!("{address}/24");
+        let subnet = format!("{}/24", host(self.subnet, 0));
         run("ip", &[within, &["addr", "add", &own, "dev", device, "noprefixroute"]].concat())?;
         let route = ["route", "add", &subnet, "dev", device, "congctl", CONGESTION_CONTROL];
         run("ip", &[within, &route].concat())
@@ -195,8 +197,10 @@ impl Network {
             // The probe also gives the rules packets to count.
             let arrival = local.network()?.send_probe(None, node)?;
             let rules = list_rules(&namespace)?;
-            let (dropped, held) = (packets(&rules, "DROP"), packets(&rules, "NFQUEUE"));
-            let (mut is_effect, mut state) = (loss == 0 || dropped > 0, format!("packets dropped: {dropped}"));
+            let dropped = packets(&rules, "DROP");
+            let held = packets(&rules, "NFQUEUE");
+            let mut is_effect = loss == 0 || dropped > 0;
+            let mut state = format!("packets dropped: {dropped}");
             if let Some(delay) = delay {
                 let Some(Arrival { latency, .. }) = arrival else { return Ok(lost()) };
                 is_effect &= held > 0 && latency >= delay;
@@ -208,7 +212,8 @@ impl Network {
 
     /// Drops a part of the packets between a node and the others, in both directions. Clients are not affected.
     pub(super) fn block(&mut self, node: usize, traffic: Traffic) -> Result<Check, FaultError> {
-        let (namespace, clients) = (self.namespace(node), host(self.subnet, HOST_OCTET).to_string());
+        let namespace = self.namespace(node);
+        let clients = host(self.subnet, HOST_OCTET).to_string();
         let [peer, membership] = [PEER, MEMBERSHIP].map(|port| port.to_string());
         let to_or_from = |protocol, port| vec!["--protocol", protocol, "--match", "multiport", "--ports", port];
         let (selector, receivers) = match traffic {

@@ -27,11 +27,14 @@ impl Probe {
     /// Sends datagrams to `receiver`, followed by one from `control`, whose path is never cut. Its arrival shows that
     /// missing datagrams are lost and not merely late. Returns `None` if it does not arrive within `timeout`.
     pub(super) fn send(&self, receiver: &Self, control: &Self, timeout: Duration) -> io::Result<Option<Arrival>> {
-        let (target, [datagram, last]) = (receiver.0.local_addr()?, rand::random::<[[u8; 8]; 2]>());
+        let target = receiver.0.local_addr()?;
+        let [datagram, last] = rand::random::<[[u8; 8]; 2]>();
         for _ in 0..DATAGRAMS {
             self.0.send_to(&datagram, target)?;
         }
-        let (sent, mut count, mut received) = (Instant::now(), 0, [0; 8]);
+        let sent = Instant::now();
+        let mut count = 0;
+        let mut received = [0; 8];
         control.0.send_to(&last, target)?;
         receiver.0.set_read_timeout(Some(timeout))?;
         loop {

@@ -44,7 +44,8 @@ impl Local {
             within.extend(environment);
         }
         let started = process::start_within(&within, self.program(name), node)?;
-        let (pid, name) = (Pid::from_child(&started), name.to_owned());
+        let pid = Pid::from_child(&started);
+        let name = name.to_owned();
         if let Some(mut ended) = self.started.insert(name.clone(), started) {
             // Reaps a process that has exited without a fault.
             let _ = ended.try_wait();
@@ -58,7 +59,8 @@ impl Local {
 
     /// The variables that a node gets from the drill, as `NAME=VALUE`.
     fn environment(&self, node: &Node) -> Result<Vec<String>, FaultError> {
-        let (mut environment, mut libraries) = (Vec::new(), Vec::new());
+        let mut environment = Vec::new();
+        let mut libraries = Vec::new();
         // The nodes of an existing cluster outlive the drill, and must not keep the checks.
         if self.temporary.is_some() && std::env::var_os(invariant_checks::VARIABLE).is_none() {
             environment.push(format!("{}=1", invariant_checks::VARIABLE));
@@ -80,7 +82,8 @@ impl Local {
     /// Ends a node's process with SIGKILL or SIGTERM.
     pub(super) fn end(&self, name: &str, signal: Signal) -> Result<Check, FaultError> {
         self.record_memory(name);
-        let (pid, name) = (self.signal(name, signal)?, name.to_owned());
+        let pid = self.signal(name, signal)?;
+        let name = name.to_owned();
         Ok(check(move |local| {
             local.record_memory(&name);
             Ok(match local.exit_status(&name, pid) {
@@ -94,7 +97,8 @@ impl Local {
     }
 
     pub(super) fn set_frozen(&self, name: &str, is_frozen: bool) -> Result<Check, FaultError> {
-        let (pid, name) = (self.signal(name, if is_frozen { Signal::STOP } else { Signal::CONT })?, name.to_owned());
+        let pid = self.signal(name, if is_frozen { Signal::STOP } else { Signal::CONT })?;
+        let name = name.to_owned();
         Ok(check(move |local| {
             local.pid(&name)?;
             Ok(observe_threads(pid, is_frozen))
@@ -103,7 +107,8 @@ impl Local {
 
     /// The node, once its process is gone.
     pub(super) fn stopped(&self, name: &str) -> Result<&Node, FaultError> {
-        let (node, deadline) = (self.node(name)?, Instant::now() + PROCESS_TIMEOUT);
+        let node = self.node(name)?;
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
         while process::running(node).is_some() {
             if Instant::now() > deadline {
                 return Err(FaultError::StopTimeout(name.to_owned(), PROCESS_TIMEOUT.as_secs()));

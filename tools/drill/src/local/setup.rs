@@ -110,7 +110,8 @@ impl Local {
         }
         let mut local =
             Self::new(setup, Layout { directory: directory.clone(), nodes: Vec::new(), removed: Vec::new() }, warn);
-        (local.network, local.temporary) = (network, Some(directory));
+        local.network = network;
+        local.temporary = Some(directory);
         local.add_nodes(local.setup.nodes)?;
         local.wait_until("is ready", |node| local.view(&node.name).map(drop))?;
         if local.setup.policy.is_some() {
@@ -128,7 +129,8 @@ impl Local {
 
     /// Creates and starts nodes until there are `count`, and returns their names.
     pub(crate) fn add_nodes(&mut self, count: usize) -> Result<Vec<String>, FaultError> {
-        let (setup, old) = (&self.setup, self.layout.nodes.len());
+        let setup = &self.setup;
+        let old = self.layout.nodes.len();
         let options = Options {
             nodes: Some(count),
             amqp_port: Some(0),
@@ -172,7 +174,8 @@ impl Local {
                     return Err(DrillError::Interrupted);
                 }
                 if Instant::now() > deadline {
-                    let (node, cause) = (node.name.clone(), Box::new(error));
+                    let node = node.name.clone();
+                    let cause = Box::new(error);
                     return Err(FaultError::StartTimeout { state, node, cause }.into());
                 }
                 std::thread::sleep(POLL_INTERVAL);

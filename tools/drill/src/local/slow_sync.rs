@@ -23,7 +23,8 @@ pub(super) fn probe() -> Result<(), FaultError> {
 /// Builds a node's library if necessary, and returns its path and its environment variable.
 pub(super) fn prepare(node: &Path) -> Result<(PathBuf, String), FaultError> {
     let directory = node.join(DIRECTORY);
-    let (source, library) = (directory.join("slow_sync.c"), directory.join("slow_sync.so"));
+    let source = directory.join("slow_sync.c");
+    let library = directory.join("slow_sync.so");
     if !library.exists() {
         fs::create_dir_all(&directory).and_then(|()| fs::write(&source, SOURCE)).map_err(FaultError::file(&source))?;
         run("cc", &["-shared", "-fPIC", "-o", &library.to_string_lossy(), &source.to_string_lossy()])?;
@@ -33,8 +34,10 @@ pub(super) fn prepare(node: &Path) -> Result<(PathBuf, String), FaultError> {
 
 /// Sets the delay of the syncs of the node in this directory.
 pub(super) fn set(node: &Path, delay: Duration) -> Result<Check, FaultError> {
-    let (directory, millis) = (node.join(DIRECTORY), u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
-    let (file, awaited) = (directory.join("delay"), directory.join("awaited"));
+    let directory = node.join(DIRECTORY);
+    let millis = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+    let file = directory.join("delay");
+    let awaited = directory.join("awaited");
     let write = || File::create(&file)?.set_len(millis).and_then(|()| File::create(&awaited));
     write().map_err(FaultError::file(&file))?;
     Ok(check(move |_| {

@@ -173,7 +173,8 @@ impl Plan {
 
     fn check_sizes(&self) -> Result<(), DrillError> {
         let invalid = |problem: &str| Err(DrillError::Plan(format!("{}: {problem}", self.name)));
-        let (mut nodes, mut has_shrunk) = (self.nodes, false);
+        let mut nodes = self.nodes;
+        let mut has_shrunk = false;
         if !self.sizes().all(|size| (3..=MAX_NODES).contains(&size)) {
             return invalid(&format!("the cluster must have 3 to {MAX_NODES} nodes"));
         }

@@ -90,7 +90,8 @@ impl Consuming {
         let Method::BasicQosOk(_) = client.call(CHANNEL, &qos).await? else {
             return Err(client.unexpected("reply to basic.qos"));
         };
-        let (queue, no_ack) = (plan.queue.clone(), plan.no_ack);
+        let queue = plan.queue.clone();
+        let no_ack = plan.no_ack;
         let start = plan.is_stream.then(|| FieldTable::from([("x-stream-offset", Value::from("first"))]));
         let consume = basic::Consume { queue, no_ack, arguments: start.unwrap_or_default(), ..Default::default() };
         let Method::BasicConsumeOk(_) = client.call(CHANNEL, &consume).await? else {
@@ -157,12 +158,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_counts_with_its_first_part_and_is_acknowledged_after_its_last() {
-        let (mut frames, stamp) = (OutBuffer::new(), Stamp { run: 7, publisher: 0, sequence: 0, intended: 0 });
+        let mut frames = OutBuffer::new();
+        let stamp = Stamp { run: 7, publisher: 0, sequence: 0, intended: 0 };
         frames.arguments(0, &connection::Start::default());
         frames.arguments(0, &connection::Tune::default());
         frames.arguments(0, &connection::OpenOk::default());
         frames.arguments(CHANNEL, &channel::OpenOk::default());
-        let (properties, body) = (PropertiesBuilder::default().encode(), Bodies::new(5_000).stamped(&stamp));
+        let properties = PropertiesBuilder::default().encode();
+        let body = Bodies::new(5_000).stamped(&stamp);
         frames.content(CHANNEL, &basic::Deliver { delivery_tag: 1, ..Default::default() }, &properties, &body, 4_096);
         let (socket, mut broker) = UnixStream::pair().unwrap();
         broker.write_all(&frames.copy_to_bytes(frames.len() - 1)).await.unwrap();

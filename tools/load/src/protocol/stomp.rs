@@ -40,7 +40,8 @@ impl Client {
             [("accept-version", "1.2"), ("host", &uri.vhost), ("login", &uri.username), ("passcode", &uri.password)];
         client.out.frame(Command::Connect, &login.map(|(name, value)| (name, value.as_bytes())), &[]);
         client.skip_until(|frame| frame.command == Command::Connected).await?;
-        (client.reader.version, client.out.version) = (Version::V1_2, Version::V1_2);
+        client.reader.version = Version::V1_2;
+        client.out.version = Version::V1_2;
         Ok(client)
     }
 
@@ -153,7 +154,8 @@ pub(super) struct Consuming {
 impl Consuming {
     pub(super) async fn open(socket: (Socket, ConnectOptions), plan: &ConsumerPlan) -> Result<Self, ClientError> {
         let mut client = Client::open(socket).await?;
-        let (destination, prefetch) = (format!("/amq/queue/{}", plan.queue), plan.prefetch.to_string());
+        let destination = format!("/amq/queue/{}", plan.queue);
+        let prefetch = plan.prefetch.to_string();
         let headers = [
             ("id", "0"),
             ("destination", &destination),
@@ -174,7 +176,8 @@ impl Receiver for Consuming {
 
     fn next(&mut self) -> Result<Option<Received>, ClientError> {
         let Some(frame) = self.client.next_frame()? else { return Ok(None) };
-        let (stamp, redelivered) = (Stamp::read(&frame.body), frame.header("redelivered") == Some(b"true"));
+        let stamp = Stamp::read(&frame.body);
+        let redelivered = frame.header("redelivered") == Some(b"true");
         self.last = Some(frame);
         Ok(Some(Received::Message { stamp, redelivered }))
     }

@@ -46,7 +46,8 @@ pub(super) async fn list(source: &mut Brokers, groups: &mut Groups, selection: &
     groups.retain(|id, _| listed.contains_key(id));
     for (id, (coordinator, has_members)) in listed {
         let group = groups.entry(id).or_default();
-        (group.coordinator, group.has_members) = (coordinator, has_members);
+        group.coordinator = coordinator;
+        group.has_members = has_members;
     }
     Ok(())
 }
@@ -78,7 +79,8 @@ pub(super) async fn read(
             name: name.clone(),
             partition_indexes: topic.partitions.iter().map(|partition| partition.index).collect(),
         });
-        let (group_id, topics) = (id.to_owned(), Some(named.collect()));
+        let group_id = id.to_owned();
+        let topics = Some(named.collect());
         let request = offset_fetch::Request { group_id, topics, require_stable: true, ..Default::default() };
         source.call(Some(&group.coordinator), &request).await?;
     }
@@ -113,7 +115,8 @@ pub(super) async fn write(
     let present = fetch(target, &coordinator, id).await?;
     let mut changed = BTreeMap::<&str, Vec<offset_commit::Partition>>::new();
     for (place, committed) in wanted.iter().filter(|(place, committed)| present.get(*place) != Some(*committed)) {
-        let ((name, index), (offset, metadata)) = (place, committed);
+        let (name, index) = place;
+        let (offset, metadata) = committed;
         if let Some((ahead, _)) = present.get(place).filter(|it| it.0 > *offset && group.copied.get(place) != Some(*it))
         {
             return Err(Error::Permanent(format!(

@@ -166,7 +166,8 @@ async fn each<T, R>(
     items: impl IntoIterator<Item = T>,
     work: impl AsyncFn(&mut Link, T) -> R,
 ) -> Vec<R> {
-    let (items, work) = (&RefCell::new(items.into_iter().fuse()), &work);
+    let items = &RefCell::new(items.into_iter().fuse());
+    let work = &work;
     let next = || items.borrow_mut().next();
     let jobs = links.iter_mut().map(|link| async move {
         let mut results = Vec::new();

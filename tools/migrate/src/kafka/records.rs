@@ -48,7 +48,8 @@ pub(super) async fn fetch(
         ..Default::default()
     };
     let topics = vec![fetch::Topic { topic: partition.topic.name.clone(), topic_id, partitions: vec![wanted] }];
-    let (max_wait_ms, max_bytes) = (FETCH_WAIT, FETCH_BYTES);
+    let max_wait_ms = FETCH_WAIT;
+    let max_bytes = FETCH_BYTES;
     let request =
         fetch::Request { max_wait_ms, min_bytes: 1, max_bytes, isolation_level: 1, topics, ..Default::default() };
     let response = brokers.call(leader, &request).await?;
@@ -65,7 +66,8 @@ pub(super) async fn fetch(
 
 /// Sends an import for the partition, and records the bounds of the copy.
 async fn import(target: &mut Brokers, partition: &mut Partition, part: import_records::Request) -> Result<(), Error> {
-    let (topic, source) = (partition.topic.name.clone(), partition.topic.source.clone());
+    let topic = partition.topic.name.clone();
+    let source = partition.topic.source.clone();
     let request = import_records::Request { topic, source, partition_index: partition.index, ..part };
     match target.call(partition.target_leader.as_deref(), &request).await {
         Ok(bounds) => {
@@ -100,9 +102,11 @@ pub(super) async fn copy(
 /// Copies one fetch. Returns false if the source had nothing to read. If the copy does not end where it is expected to,
 /// Warren only reports its bounds, and the next step continues there.
 async fn step(link: &mut Link, partition: &mut Partition, copied: &mut Copied) -> Result<bool, Error> {
-    let (expected_offset, log_start_offset) = (partition.target.end, partition.source.start);
+    let expected_offset = partition.target.end;
+    let log_start_offset = partition.source.start;
     let from = expected_offset.max(log_start_offset);
-    let (mut batches, mut end_offset) = (Vec::new(), from);
+    let mut batches = Vec::new();
+    let mut end_offset = from;
     if from < partition.source.stable {
         let source = (&mut link.source, partition.source_leader.as_deref(), partition.topic.id);
         let fetched = fetch(source, partition, from).await?;
@@ -112,7 +116,8 @@ async fn step(link: &mut Link, partition: &mut Partition, copied: &mut Copied) -
         (batches, end_offset) = select(fetched, from).map_err(|error| unreadable(partition, from, &error))?;
     }
     let records = batches.iter().map(|batch| &batch.as_bytes()[..]).collect::<Vec<_>>().concat();
-    let (bytes, records) = (records.len() as u64, records.into());
+    let bytes = records.len() as u64;
+    let records = records.into();
     let part = import_records::Request { expected_offset, log_start_offset, end_offset, records, ..Default::default() };
     import(&mut link.target, partition, part).await?;
     if partition.target.end == end_offset {
@@ -128,7 +133,8 @@ async fn step(link: &mut Link, partition: &mut Partition, copied: &mut Copied) -
 
 /// The batches of one import that begins at `from`, and its end.
 fn select(fetched: Committed, from: i64) -> Result<(Vec<Batch>, i64), BatchError> {
-    let (mut batches, mut end) = (Vec::new(), fetched.next.min(from.saturating_add(MAX_STEP)));
+    let mut batches = Vec::new();
+    let mut end = fetched.next.min(from.saturating_add(MAX_STEP));
     for batch in fetched.batches {
         let base = batch.base_offset();
         if batch.end_offset() > end {

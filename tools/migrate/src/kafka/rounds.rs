@@ -324,7 +324,8 @@ impl<'a> Rounds<'a> {
     }
 
     async fn verify(&mut self) -> Result<(), Error> {
-        let (deadline, last) = (Instant::now() + SLICE, self.migration.verify_last);
+        let deadline = Instant::now() + SLICE;
+        let last = self.migration.verify_last;
         let active = self.topics.values_mut().filter(|topic| topic.is_active());
         let all = active.flat_map(|survey::Topic { partitions, copied_configs, .. }| {
             let configs = &*copied_configs;

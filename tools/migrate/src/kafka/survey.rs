@@ -151,7 +151,8 @@ pub(super) fn adopt_source(
         let mut topic = known.unwrap_or_else(|| Topic::new(cluster, name, described.topic_id));
         topic.grow(described.partitions.len());
         for partition in &mut topic.partitions {
-            (partition.source_leader, partition.is_surveyed) = (None, false);
+            partition.source_leader = None;
+            partition.is_surveyed = false;
         }
         // A partition has additional replicas during a reassignment.
         let replicas = described.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
@@ -188,7 +189,8 @@ pub(super) fn by_leader(topics: &Topics) -> BTreeMap<String, Vec<list_offsets::T
     let mut all = BTreeMap::<String, Vec<list_offsets::Topic>>::new();
     for partition in topics.values().filter(|topic| topic.failure.is_none()).flat_map(|topic| &topic.partitions) {
         let Some(leader) = &partition.source_leader else { continue };
-        let (led, name) = (all.entry(leader.clone()).or_default(), &partition.topic.name);
+        let led = all.entry(leader.clone()).or_default();
+        let name = &partition.topic.name;
         let wanted = list_offsets::Partition { partition_index: partition.index, ..Default::default() };
         match led.last_mut().filter(|topic| topic.name == *name) {
             Some(topic) => topic.partitions.push(wanted),

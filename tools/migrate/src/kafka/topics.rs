@@ -11,7 +11,8 @@ use super::{Error, OPTIONS, configs, records};
 /// Gives Warren's topic the partitions and configs of the source, and reads the position of each partition. A topic that
 /// another client has written is refused before anything is changed. Returns notices for the user.
 pub(super) async fn prepare(target: &mut Brokers, topic: &mut Topic, configs: Configs) -> Result<Vec<String>, Error> {
-    let (name, wanted) = (topic.identity.name.clone(), topic.partitions.len());
+    let name = topic.identity.name.clone();
+    let wanted = topic.partitions.len();
     if wanted == 0 {
         return Err(Error::Transient("the source has not described it yet".to_owned()));
     }
@@ -45,7 +46,8 @@ pub(super) async fn prepare(target: &mut Brokers, topic: &mut Topic, configs: Co
     if configs != topic.copied_configs {
         notices.extend(problems.into_iter().map(|problem| format!("not migrated: topic '{name}': {problem}")));
     }
-    (topic.copied_configs, topic.is_ready) = (configs, true);
+    topic.copied_configs = configs;
+    topic.is_ready = true;
     Ok(notices)
 }
 
@@ -55,7 +57,8 @@ async fn count_partitions(target: &mut Brokers, name: &str) -> Result<usize, Err
 
 /// Creates the topic or its missing partitions. Returns a notice if it gets another replication factor.
 async fn extend(target: &mut Brokers, topic: &Topic, existing: usize) -> Result<Option<String>, Error> {
-    let (name, count) = (&topic.identity.name, topic.partitions.len() as i32);
+    let name = &topic.identity.name;
+    let count = topic.partitions.len() as i32;
     let timeout_ms = OPTIONS.timeout.as_millis() as i32;
     if existing > 0 {
         let topics = vec![create_partitions::Topic { name: name.clone(), count, assignments: None }];

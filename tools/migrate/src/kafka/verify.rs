@@ -104,7 +104,8 @@ impl Reader {
             if self.unread.contains(&offset) {
                 let timestamp = batch.log_append_time().ok_or(record.timestamp);
                 let digest = hash((timestamp, record.key, record.value, record.headers.collect::<Vec<_>>()));
-                let (key, is_tombstone) = (record.key.map(hash), record.value.is_none());
+                let key = record.key.map(hash);
+                let is_tombstone = record.value.is_none();
                 self.entries.push_back(Entry { offset, key, is_tombstone, digest });
             }
         }
@@ -167,7 +168,9 @@ pub(super) async fn verify(
     last: Option<u64>,
 ) -> Result<Option<String>, Error> {
     records::locate(&mut link.target, partition).await?;
-    let (source, copy, index) = (partition.source, partition.target.clone(), partition.index);
+    let source = partition.source;
+    let copy = partition.target.clone();
+    let index = partition.index;
     if copy.end != source.end || copy.start < source.start {
         return Err(Error::Transient(format!("partition {index} has changed during its verification")));
     }

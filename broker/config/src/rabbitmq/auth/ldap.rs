@@ -58,8 +58,10 @@ fn servers(t: &mut Translation<'_>) {
 
 /// Maps `NAME_bind`: `as_user`, `anon`, `{DN, Password}`, or the keys `user_dn` and `password` below it.
 fn bind(t: &mut Translation<'_>, name: &str) {
-    let (key, option) = (format!("auth_ldap.{name}_bind"), format!("auth-ldap.{}", name.replace('_', "-")));
-    let (bind, password) = (format!("{option}-bind"), format!("{option}-password"));
+    let key = format!("auth_ldap.{name}_bind");
+    let option = format!("auth-ldap.{}", name.replace('_', "-"));
+    let bind = format!("{option}-bind");
+    let password = format!("{option}-password");
     if let Some(entry) = t.take(&key) {
         let parts = if let Some(Term::Tuple(parts)) = &entry.term { &parts[..] } else { &[] };
         match (entry.value.as_str(), parts) {
@@ -80,7 +82,8 @@ fn bind(t: &mut Translation<'_>, name: &str) {
 }
 
 fn tags(t: &mut Translation<'_>) {
-    let (conf, empty) = (t.take("auth_ldap.queries.tags"), t.take("auth_ldap.tag_queries"));
+    let conf = t.take("auth_ldap.queries.tags");
+    let empty = t.take("auth_ldap.tag_queries");
     let mut entries = t.take_all("auth_ldap.tag_queries");
     if let Some(entry) = empty.or(conf).filter(|_| entries.is_empty()) {
         let pair = |item: &Term| match item {

@@ -164,7 +164,8 @@ fn http(t: &mut Translation<'_>) {
 
 /// Maps the `ssl_options` of a backend. `hosts` are the servers that it reaches with TLS.
 fn tls(t: &mut Translation<'_>, backend: &str, hosts: &[String]) {
-    let (prefix, section) = (format!("auth_{backend}.ssl_options"), format!("auth-{backend}"));
+    let prefix = format!("auth_{backend}.ssl_options");
+    let section = format!("auth-{backend}");
     // Wildcard certificates are always accepted.
     for key in [prefix.clone(), format!("auth_{backend}.ssl_hostname_verification")] {
         t.take(&key).inspect(|entry| t.ignore(entry));

@@ -145,10 +145,12 @@ pub(super) fn translate(t: &mut Translation<'_>) {
     if let Some(unused) =
         volume(environment).filter(|volume| *volume != base && environment.get("MNESIA_BASE").is_none())
     {
-        let (unused, base) = (unused.display(), base.display());
+        let unused = unused.display();
+        let base = base.display();
         t.notes.push(Note::Warning(format!("{unused} is not used, because {base} already has a node's data")));
     }
-    let (mounted, installed) = (environment.system_path(MOUNTED), environment.system_path(INSTALLED));
+    let mounted = environment.system_path(MOUNTED);
+    let installed = environment.system_path(INSTALLED);
     for entry in t.entries.values_mut() {
         let path = Path::new(&entry.value);
         let original = path.strip_prefix(&installed).ok().map(|name| mounted.join(name));

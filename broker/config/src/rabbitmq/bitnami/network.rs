@@ -118,7 +118,8 @@ fn tls(
 }
 
 fn ldap(t: &mut Translation<'_>) {
-    let (servers, pattern) = (variable(t, &["LDAP_SERVERS", "LDAP_SERVER"]), variable(t, &["LDAP_USER_DN_PATTERN"]));
+    let servers = variable(t, &["LDAP_SERVERS", "LDAP_SERVER"]);
+    let pattern = variable(t, &["LDAP_USER_DN_PATTERN"]);
     let Some(cause) = enabled(t, "ENABLE_LDAP") else {
         for entry in servers.iter().chain(&pattern) {
             t.warn(entry, "no effect, as in Bitnami's image, unless RABBITMQ_ENABLE_LDAP is yes");

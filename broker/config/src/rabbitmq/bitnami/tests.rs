@@ -149,7 +149,8 @@ fn invalid_variables_that_are_safe_to_ignore_cause_a_warning() {
         ("RABBITMQ_DISK_FREE_ABSOLUTE_LIMIT", "1.5GB"),
         ("RABBITMQ_DISK_FREE_RELATIVE_LIMIT", "half"),
     ] {
-        let (notes, start) = (load(&[], &[(name, value)]).notes, format!("environment variable {name}: "));
+        let notes = load(&[], &[(name, value)]).notes;
+        let start = format!("environment variable {name}: ");
         assert!(notes.iter().any(|note| matches!(note, Note::Warning(text) if text.starts_with(&start))), "{notes:?}");
     }
     assert_eq!(administrator(&[("RABBITMQ_NODE_TYPE", "disc")]).0, "guest:guest");

@@ -46,7 +46,8 @@ fn is_set(t: &Translation<'_>, own: &str, key: &str) -> bool {
 
 /// Offers a variable as `key`, unless RabbitMQ's `own` variable is set. Returns it if it takes effect.
 fn credential(t: &mut Translation<'_>, name: &str, own: &str, key: &str) -> Option<Entry> {
-    let (entry, is_overridden) = (variable(t, &[name])?, is_set(t, own, key));
+    let entry = variable(t, &[name])?;
+    let is_overridden = is_set(t, own, key);
     match t.environment.entry(own).or_else(|| t.environment.entry(&format!("{own}_FILE"))) {
         Some(own) if own.value != entry.value => t.warn(&entry, format!("no effect: {} takes precedence", own.key)),
         Some(_) => {}

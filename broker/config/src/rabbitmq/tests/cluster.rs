@@ -78,7 +78,8 @@ fn dns_and_kubernetes_discovery_name_seeds() {
 #[test]
 fn a_weak_cookie_never_becomes_the_secret_silently() {
     let text = format!("{CLASSIC}.1 = rabbit@a");
-    let (files, weak) = ([("rabbitmq.conf", &*text)], ("RABBITMQ_ERLANG_COOKIE", "SWQOKODSQALRPCLNMEQG"));
+    let files = [("rabbitmq.conf", &*text)];
+    let weak = ("RABBITMQ_ERLANG_COOKIE", "SWQOKODSQALRPCLNMEQG");
     assert_eq!(load(&[], &[weak]).config.cluster.secret, None);
     assert!(error(&files, &[]).contains("a cluster needs a shared secret"));
     for cookie in [weak.1, &"ab".repeat(30)] {
@@ -98,8 +99,10 @@ fn a_weak_cookie_never_becomes_the_secret_silently() {
 
 #[test]
 fn a_single_node_opens_its_peer_ports_only_with_a_secret() {
-    let (name, allow) = (("RABBITMQ_NODENAME", "rabbit@mq"), ("WARREN_CLUSTER__ALLOW_WEAK_SECRET", "true"));
-    let (weak, strong) = (("RABBITMQ_ERLANG_COOKIE", "cookie"), ("RABBITMQ_ERLANG_COOKIE", COOKIE));
+    let name = ("RABBITMQ_NODENAME", "rabbit@mq");
+    let allow = ("WARREN_CLUSTER__ALLOW_WEAK_SECRET", "true");
+    let weak = ("RABBITMQ_ERLANG_COOKIE", "cookie");
+    let strong = ("RABBITMQ_ERLANG_COOKIE", COOKIE);
     for (variables, is_open) in [
         (vec![name], false),
         (vec![name, weak], false),

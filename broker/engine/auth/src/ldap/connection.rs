@@ -141,7 +141,8 @@ impl<'a> Connection<'a> {
 
     /// Closes the connection after a failure, together with the idle ones, which are probably broken too.
     pub(super) fn discard(&mut self) {
-        (self.socket, self.bound) = (None, None);
+        self.socket = None;
+        self.bound = None;
         self.server.idle.lock().clear();
     }
 

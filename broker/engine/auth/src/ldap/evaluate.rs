@@ -58,13 +58,15 @@ impl Evaluation<'_, '_> {
                 Condition::And(conditions) => self.first(conditions, false).await,
                 Condition::Or(conditions) => self.first(conditions, true).await,
                 Condition::Equals(left, right) => {
-                    let (left, right) = (self.values(left, false).await?, self.values(right, false).await?);
+                    let left = self.values(left, false).await?;
+                    let right = self.values(right, false).await?;
                     Ok(left.zip(right).map(|(left, right)| {
                         (!left.is_empty() && left == right) || any_pair(&left, &right, |left, right| left == right)
                     }))
                 }
                 Condition::Match(texts, patterns) => {
-                    let (texts, patterns) = (self.values(texts, false).await?, self.values(patterns, true).await?);
+                    let texts = self.values(texts, false).await?;
+                    let patterns = self.values(patterns, true).await?;
                     // A pattern from an attribute may be invalid.
                     let patterns = patterns.filter(|all| all.iter().all(|pattern| Pattern::check(pattern).is_ok()));
                     let matches = |text: &str, pattern: &str| Pattern::new(pattern).is_match(text);
@@ -118,8 +120,10 @@ impl Evaluation<'_, '_> {
         let (Some(Some(wanted)), Some(user)) = (self.read(group, ANY).await?, self.variables.dn) else {
             return Ok(None);
         };
-        let (wanted, base) = (wanted.to_lowercase(), self.groups_base);
-        let (mut pending, mut seen) = (vec![user.to_owned()], HashSet::new());
+        let wanted = wanted.to_lowercase();
+        let base = self.groups_base;
+        let mut pending = vec![user.to_owned()];
+        let mut seen = HashSet::new();
         while let Some(member) = pending.pop() {
             let filter = equality(attribute, &member);
             let Some(groups) = self.search(Search::for_names(base, scope, &filter, MAX_GROUPS)).await? else {
@@ -223,7 +227,8 @@ mod tests {
             take_values(&mut entry, "memberof").map(|(values, next)| (values.concat(), next))
         };
         assert_eq!(take(&["memberOf"]), Some(("memberOf".to_owned(), None)));
-        let (first, last) = ("memberOf;range=0-1499", "memberOf;Range=1500-*");
+        let first = "memberOf;range=0-1499";
+        let last = "memberOf;Range=1500-*";
         assert_eq!(take(&["memberOf", first]), Some((first.to_owned(), Some(1500))));
         assert_eq!(take(&[last]), Some((last.to_owned(), None)));
         assert_eq!((take(&[]), take(&["memberOf;range=0-x"])), (None, None));
@@ -256,7 +261,8 @@ mod tests {
             ("a", format!("{{ and = [{UNDEFINED}, false] }}"), Some(false)),
             ("a", format!("{{ or = [{UNDEFINED}, true] }}"), Some(true)),
         ] {
-            let (server, settings) = (Server::new(""), ldap3::LdapConnSettings::new());
+            let server = Server::new("");
+            let settings = ldap3::LdapConnSettings::new();
             let connection = &mut Connection::new(&server, &settings, Duration::ZERO);
             let variables = Variables { name, dn: None, question: Some(&question) };
             let parsed = Query::try_from(query.parse::<toml::Value>().unwrap()).unwrap();

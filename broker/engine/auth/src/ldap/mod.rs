@@ -85,8 +85,10 @@ impl Directory {
 
     /// Tries the servers in turn until one answers.
     pub(crate) async fn answer(&self, request: &Request) -> Result<Reply, Error> {
-        let (first, count) = (self.preferred.load(Relaxed), self.servers.len());
-        let (mut failures, mut has_timed_out) = (Vec::new(), false);
+        let first = self.preferred.load(Relaxed);
+        let count = self.servers.len();
+        let mut failures = Vec::new();
+        let mut has_timed_out = false;
         for index in (first..count).chain(0..first) {
             let server = &self.servers[index];
             let mut connection = Connection::new(server, &self.settings, self.config.timeout.get());
@@ -134,7 +136,8 @@ impl Directory {
         name: &str,
         password: Option<&Password>,
     ) -> Result<Reply, Error> {
-        let (config, variables) = (&self.config, Variables { name, dn: None, question: None });
+        let config = &self.config;
+        let variables = Variables { name, dn: None, question: None };
         let other = bind(&config.other_bind, &self.other_password);
         let lookup = bind(&config.dn_lookup_bind, &self.dn_lookup_password);
         let Some(mut dn) = variables.dn(&config.user_dn_pattern) else { return Ok(None) };

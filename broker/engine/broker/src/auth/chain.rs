@@ -55,7 +55,8 @@ pub(crate) async fn identify(
 
 impl Login<'_> {
     async fn attempt(&mut self, step: AuthStep) -> Result<Identity, LoginError> {
-        let (mut identity, mut profile) = (Identity::internal(self.user), Profile::default());
+        let mut identity = Identity::internal(self.user);
+        let mut profile = Profile::default();
         match (step.authn, self.password) {
             (Backend::Oauth, Some(token)) if is_token(token) => {
                 let grants = renew(self.broker, token).await?;
@@ -96,7 +97,8 @@ impl Login<'_> {
                 Some(grants) => Some(grants.tags.iter().cloned().collect()),
                 None => catalog_tags.filter(|_| step.authn == Backend::Internal),
             };
-            let (tags, password) = (own_tags.into_iter().flatten().collect(), password.map(|bytes| bytes[..].into()));
+            let tags = own_tags.into_iter().flatten().collect();
+            let password = password.map(|bytes| bytes[..].into());
             let account =
                 Account::new(step, profile).attach(self.backends, &identity.name, tags, Some(self.from), password);
             identity.account = Some(Arc::new(account));

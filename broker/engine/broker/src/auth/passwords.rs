@@ -92,7 +92,8 @@ impl Passwords {
     ) -> Result<(), PasswordError> {
         // The prefix separates the cached results, so that a key is never accepted as a password.
         let scope = format!("{} {}", key.mechanism.name(), hash.unwrap_or(DUMMY_HASH));
-        let (keys, now) = (self.throttle.keys(from, user, &scope, &key.key), Instant::now());
+        let keys = self.throttle.keys(from, user, &scope, &key.key);
+        let now = Instant::now();
         self.throttle.admit(keys, now).map_err(PasswordError::TooMany)?;
         let is_correct = key.matches(hash.unwrap_or_default());
         self.throttle.record(keys, is_correct, now);
@@ -108,7 +109,8 @@ impl Passwords {
         if password.is_empty() {
             return Err(PasswordError::Empty);
         }
-        let (user_exists, hash) = (hash.is_some(), hash.unwrap_or(DUMMY_HASH));
+        let user_exists = hash.is_some();
+        let hash = hash.unwrap_or(DUMMY_HASH);
         let keys = self.throttle.keys(from, user, hash, password);
         let without_hashing = || match self.throttle.decide(keys, Instant::now()) {
             Decision::Accept => Some(Ok(())),
@@ -125,7 +127,9 @@ impl Passwords {
         if let Some(result) = without_hashing() {
             return result;
         }
-        let (throttle, hash, password) = (Arc::clone(&self.throttle), hash.to_owned(), password.clone());
+        let throttle = Arc::clone(&self.throttle);
+        let hash = hash.to_owned();
+        let password = password.clone();
         // The task owns the permit and records the result, because it outlives a client that disconnects.
         let checked = warren_tasks::spawn_blocking(move || {
             let is_correct = matches_hash(&hash, &password) && user_exists;
@@ -156,7 +160,10 @@ impl Passwords {
         if let Some(matches) = cached() {
             return matches;
         }
-        let (throttle, keys, hash, password) = (Arc::clone(&self.throttle), *keys, hash.clone(), password.clone());
+        let throttle = Arc::clone(&self.throttle);
+        let keys = *keys;
+        let hash = hash.clone();
+        let password = password.clone();
         let checked = warren_tasks::spawn_blocking(move || {
             let matches = matches_hash(hash.as_deref().unwrap_or(DUMMY_HASH), &password) && hash.is_some();
             throttle.set_hashed(keys, matches, Instant::now());
@@ -236,7 +243,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_hash_with_verifiers_accepts_its_password_and_throttles_wrong_scram_keys() {
-        let (stored, passwords) = (scram::with_verifiers(make("secret"), b"secret"), Passwords::default());
+        let stored = scram::with_verifiers(make("secret"), b"secret");
+        let passwords = Passwords::default();
         assert_eq!(verify(&passwords, Some(&stored), "secret").await, Ok(()));
         let guess = |byte| {
             let key = ClientKey { mechanism: scram::Mechanism::Sha256, key: vec![byte; 32] };
@@ -248,7 +256,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_password_of_the_current_hash_is_accepted() {
-        let (old, new) = (make("old"), make("new"));
+        let old = make("old");
+        let new = make("new");
         let passwords = Passwords::default();
         for _ in 0..2 {
             assert!(verify(&passwords, Some(&old), "old").await.is_ok());
@@ -283,9 +292,11 @@ mod tests {
     /// After a failover all clients reconnect together.
     #[tokio::test]
     async fn concurrent_logins_of_one_user_are_not_throttled() {
-        let (passwords, hash) = (Arc::new(Passwords::default()), make("right"));
+        let passwords = Arc::new(Passwords::default());
+        let hash = make("right");
         let all = (0..100).map(|_| {
-            let (passwords, hash) = (Arc::clone(&passwords), hash.clone());
+            let passwords = Arc::clone(&passwords);
+            let hash = hash.clone();
             tokio::spawn(async move { verify(&passwords, Some(&hash), "right").await })
         });
         for one in all.collect::<Vec<_>>() {

@@ -62,7 +62,8 @@ impl Limiter {
     /// Takes one line. Returns how many lines were suppressed before it, or `None` at the limit.
     fn take(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.duration_since(since) >= PERIOD) {
-            (self.since, self.logged) = (Some(now), 0);
+            self.since = Some(now);
+            self.logged = 0;
         }
         if self.logged == MAX_LINES {
             self.suppressed += 1;

@@ -103,8 +103,10 @@ impl<'a> Verifier<'a> {
     fn find(stored: &'a str, mechanism: Mechanism) -> Option<Self> {
         let text = stored.split(' ').find_map(|part| part.strip_prefix(mechanism.name())?.strip_prefix('$'))?;
         let (parameters, keys) = text.split_once('$')?;
-        let ((iterations, salt), (stored_key, server_key)) = (parameters.split_once(':')?, keys.split_once(':')?);
-        let (stored_key, server_key) = (STANDARD.decode(stored_key).ok()?, STANDARD.decode(server_key).ok()?);
+        let (iterations, salt) = parameters.split_once(':')?;
+        let (stored_key, server_key) = keys.split_once(':')?;
+        let stored_key = STANDARD.decode(stored_key).ok()?;
+        let server_key = STANDARD.decode(server_key).ok()?;
         Some(Self { iterations, salt, stored_key, server_key })
     }
 }
@@ -172,7 +174,8 @@ impl Challenge {
     pub fn finish(&self, message: &[u8]) -> Option<(ClientKey, String)> {
         let (without_proof, proof) = std::str::from_utf8(message).ok()?.rsplit_once(",p=")?;
         let mut attributes = without_proof.split(',');
-        let (binding, nonce) = (attributes.next()?.strip_prefix("c=")?, attributes.next()?.strip_prefix("r=")?);
+        let binding = attributes.next()?.strip_prefix("c=")?;
+        let nonce = attributes.next()?.strip_prefix("r=")?;
         // librdkafka before 2.6.1 puts its own nonce in front of the combined one.
         if binding != STANDARD.encode(&self.first.gs2_header) || !nonce.ends_with(&self.nonce) {
             return None;

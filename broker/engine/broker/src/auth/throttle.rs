@@ -166,7 +166,8 @@ impl Throttle {
 impl Tables {
     /// How long the address must wait before it may try a new password for the user.
     fn wait(&self, keys: Keys, now: Instant) -> Duration {
-        let (account, address) = (self.failures.debt(keys.account, now), self.failures.debt(keys.address, now));
+        let account = self.failures.debt(keys.account, now);
+        let address = self.failures.debt(keys.address, now);
         // Once the account's debt has run out, the next attempt is a first attempt again.
         let shared = PER_ADDRESS.wait(address).min(account);
         PER_USER.wait(account).max(shared).max(PER_ADDRESS_FIRST_ATTEMPT.wait(address))

@@ -111,7 +111,8 @@ pub fn permits(catalog: &State, principal: &Principal, vhost: &str, action: Acti
 
 fn is_granted(catalog: &State, principal: &Principal, vhost: &str, action: Action<'_>) -> bool {
     let Principal::User(identity) = principal else { return true };
-    let (user, (_, authorizer)) = (&identity.name, identity.backends());
+    let user = &identity.name;
+    let (_, authorizer) = identity.backends();
     let grants = identity.grants.as_ref().filter(|_| authorizer == Backend::Oauth);
     let backend_allows = |resource| {
         let client = if let Action::Route { client, .. } = action { client } else { None };

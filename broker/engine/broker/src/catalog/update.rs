@@ -82,7 +82,8 @@ pub async fn change_policies_if(
     for (key, written) in change.written() {
         cluster.propose(by, Command::SetParameter { key, value: written.to_owned() }).await?;
     }
-    let (mut holds, mut superseded) = (false, Vec::new());
+    let mut holds = false;
+    let mut superseded = Vec::new();
     let plan = |catalog: &State| {
         holds = condition(catalog);
         let with_value = |key| Some((catalog.parameters().get(&key)?.to_owned(), key));

@@ -199,7 +199,8 @@ impl Direct {
     /// Registers a requester, whose replies go to this inbox.
     pub fn open(&self, inbox: &Inbox, channel: u16, consumer: u64) -> Address {
         let address = Address { node: self.node, secret: rand::random() };
-        let (sender, bytes) = (inbox.sender.clone(), Arc::clone(&inbox.bytes));
+        let sender = inbox.sender.clone();
+        let bytes = Arc::clone(&inbox.bytes);
         self.state.lock().requesters.insert(address.secret, Requester { channel, consumer, sender, bytes });
         address
     }

@@ -70,7 +70,8 @@ impl Incidents {
             read => read.and_then(|bytes| Ok(serde_json::from_slice::<Vec<Incident>>(&bytes)?)),
         };
         let open = loaded.as_ref().cloned().unwrap_or_default();
-        let (saved, directory) = (Mutex::new(open.clone()), Some(directory.to_owned()));
+        let saved = Mutex::new(open.clone());
+        let directory = Some(directory.to_owned());
         let incidents = Self(Arc::new(Inner { open: Mutex::new(open), saved, directory, changed: Notify::new() }));
         if let Err(error) = loaded {
             let text = format_args!("earlier incidents may be missing: cannot read {}: {error}", path.display());
@@ -81,7 +82,8 @@ impl Incidents {
 
     /// Logs and records an occurrence. It does no I/O and takes no other lock, so any task may call it at any rate.
     pub fn report(&self, kind: IncidentKind, queue: impl Into<Option<QueueId>>, text: impl Display) {
-        let (queue, now) = (queue.into(), clock::wall());
+        let queue = queue.into();
+        let now = clock::wall();
         let count = {
             let mut open = self.0.open.lock();
             let find = |queue| open.iter().position(|known| (known.kind, known.queue) == (kind, queue));
@@ -101,7 +103,8 @@ impl Incidents {
                 open.len() - 1
             });
             let incident = &mut open[index];
-            (incident.count, incident.last_at) = (incident.count.saturating_add(1), now);
+            incident.count = incident.count.saturating_add(1);
+            incident.last_at = now;
             incident.count
         };
         if count <= ALWAYS_LOGGED || count.is_power_of_two() {

@@ -238,7 +238,8 @@ impl Access {
             _ => {}
         }
         let (group, primary) = catalog.rejecting_group(&self.vhost, node).filter(|_| !self.is_link)?;
-        let (vhost, policy) = (&self.vhost, &group.policy);
+        let vhost = &self.vhost;
+        let policy = &group.policy;
         let advice = match primary {
             Some(primary) => {
                 let address = primary.addresses.reachable(&primary.addresses.amqp);

@@ -68,7 +68,8 @@ impl Operations<'_> {
         let cancel_on_failover = self.cancel_on_failover(queue, consuming)?;
         let reading =
             self.reading(self.catalog.queue(queue).map(|queue| queue.kind()).unwrap_or_default(), consuming)?;
-        let (priority, site) = (self.priority(consuming)?, self.site(queue, consuming)?);
+        let priority = self.priority(consuming)?;
+        let site = self.site(queue, consuming)?;
         let selector = selectors::of_consumer(self.catalog, &self.access.queue(consuming.queue), consuming.arguments)?;
         let is_browser = self.is_browser(consuming)? && reading.is_none();
         let from_start = Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None };
@@ -150,7 +151,8 @@ impl Operations<'_> {
     fn cancel_on_failover(&self, queue: QueueId, consuming: Consuming<'_>) -> Result<bool, OperationError> {
         let Some(value) = consuming.arguments.get(CANCEL_ON_FAILOVER) else { return Ok(false) };
         let wanted = value.as_bool().ok_or_else(|| {
-            let (resource, kind) = (self.access.queue(consuming.queue), value.kind());
+            let resource = self.access.queue(consuming.queue);
+            let kind = value.kind();
             OperationError::PreconditionFailed(format!(
                 "invalid arg '{CANCEL_ON_FAILOVER}' for {resource}: {{unacceptable_type,{kind}}}"
             ))
@@ -163,7 +165,8 @@ impl Operations<'_> {
         // Values beyond 32 bits are clamped.
         let clamped = |priority: i64| i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX });
         value.as_integer().map(clamped).ok_or_else(|| {
-            let (resource, got) = (self.access.queue(consuming.queue), value.kind());
+            let resource = self.access.queue(consuming.queue);
+            let got = value.kind();
             OperationError::PreconditionFailed(format!(
                 "invalid arg '{PRIORITY}' for {resource}: \"expected integer, got {got}\""
             ))

@@ -95,7 +95,8 @@ impl PublishRouter {
         source: PublishSource<'_>,
         message: &mut impl Incoming,
     ) -> Result<Destinations, OperationError> {
-        let (access, (exchange, routing_key)) = (source.access, message.address());
+        let access = source.access;
+        let (exchange, routing_key) = message.address();
         let (queues, audience) = routes.find(cluster, access, message)?;
         let mut destinations = Destinations { queues, audience, replies: Vec::new() };
         if exchange.is_empty() {
@@ -103,7 +104,8 @@ impl PublishRouter {
         }
         if let Some(properties) = message.properties() {
             if *properties != self.authorized || routes.renewals() != self.renewals {
-                (self.directives, self.renewals) = (authorize(cluster, access, properties)?, routes.renewals());
+                self.directives = authorize(cluster, access, properties)?;
+                self.renewals = routes.renewals();
                 // Copied, because a slice would keep the whole read buffer alive. Encoded properties begin
                 // with flags, so the first ones never equal the empty initial value and are always checked.
                 properties[..].clone_into(&mut self.authorized);
@@ -130,7 +132,8 @@ impl PublishRouter {
         let (Some(mut properties), directives) = (message.properties().cloned(), self.directives) else {
             return Ok(());
         };
-        let ((exchange, routing_key), mut metadata) = (message.address(), parse(&properties)?);
+        let (exchange, routing_key) = message.address();
+        let mut metadata = parse(&properties)?;
         if directives.schedule {
             check_schedule_command(&cluster.catalog(), &access.vhost, exchange.as_str(), &metadata)?;
         }

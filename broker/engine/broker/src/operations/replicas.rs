@@ -73,7 +73,8 @@ impl Operations<'_> {
     /// The user lacks a permission.
     pub fn elect_preferred(&self, partition: &Partition, live: &[Process]) -> Result<Election, OperationError> {
         let (id, stream) = self.movable(partition)?;
-        let (assignment, unavailable) = (&stream.assignment, |why: String| Ok(Election::Unavailable(why)));
+        let assignment = &stream.assignment;
+        let unavailable = |why: String| Ok(Election::Unavailable(why));
         let preferred = stream.target.first().and_then(|node| self.catalog.node(*node));
         let (Some(leader), Some(preferred)) = (assignment.leader, preferred) else {
             return unavailable("no replica with all committed records is running".to_owned());

@@ -105,7 +105,8 @@ impl RouteCache {
     /// The destinations of a traced copy. Clients cannot publish to its exchange.
     #[must_use]
     pub fn of_copy(&self, vhost: &str, copy: &Message) -> Route {
-        let (exchange, key) = (std::str::from_utf8(&copy.exchange), std::str::from_utf8(&copy.routing_key));
+        let exchange = std::str::from_utf8(&copy.exchange);
+        let key = std::str::from_utf8(&copy.routing_key);
         let (Ok(exchange), Ok(key)) = (exchange, key) else { return Route::default() };
         self.routing
             .route_message(vhost, exchange, Addressed { keys: &[key], ..Addressed::default() })
@@ -134,7 +135,8 @@ impl RouteCache {
         access: &Access,
         message: &impl Incoming,
     ) -> Result<Targets, OperationError> {
-        let ((exchange, routing_key), topic) = (message.address(), message.topic());
+        let (exchange, routing_key) = message.address();
+        let topic = message.topic();
         if !self.exchanges.contains_key(exchange) {
             self.add_exchange(cluster, access, exchange)?;
         }
@@ -194,7 +196,8 @@ impl RouteCache {
     ) -> Result<Targets, OperationError> {
         // `find` may have emptied a full cache. The catalog then decides.
         if self.exchanges.get(exchange).is_none_or(|cached| cached.limits_topics) {
-            let (catalog, name) = (cluster.catalog(), exchange.as_str());
+            let catalog = cluster.catalog();
+            let name = exchange.as_str();
             if catalog.exchange(&access.vhost, name)?.kind == ExchangeKind::Topic {
                 message.keys.iter().skip(1).try_for_each(|key| access.check_topic(&catalog, Verb::Write, name, key))?;
             }

@@ -46,7 +46,8 @@ fn read(
     arguments: &Arguments,
     names: &[(&str, Dialect)],
 ) -> Result<Option<Selector>, OperationError> {
-    let (mut conditions, mut selector) = (Vec::new(), None);
+    let mut conditions = Vec::new();
+    let mut selector = None;
     for (name, dialect) in names {
         let invalid = |why: &dyn std::fmt::Display| {
             OperationError::PreconditionFailed(format!("invalid arg '{name}' for {resource}: {why}"))

@@ -55,7 +55,8 @@ pub struct Partition {
 
 impl Partition {
     fn of(queue: &Queue) -> Self {
-        let (arguments, assignment) = (Arc::clone(&queue.arguments), Arc::clone(&queue.assignment));
+        let arguments = Arc::clone(&queue.arguments);
+        let assignment = Arc::clone(&queue.assignment);
         Self { stream: queue.name.clone(), arguments, assignment }
     }
 
@@ -142,7 +143,8 @@ fn check_count(requested: usize, min: usize) -> Result<(), TopicError> {
 }
 
 fn add_partitions(name: &str, existing: usize, partitions: Vec<(DeclareQueue, String)>) -> Command {
-    let (name, existing) = (name.to_owned(), existing as u32);
+    let name = name.to_owned();
+    let existing = existing as u32;
     Command::SuperStream(SuperStreamCommand::AddPartitions { name, existing, partitions })
 }
 
@@ -347,7 +349,8 @@ impl Operations<'_> {
     /// See [`TopicError`].
     pub fn delete_super_stream(&self, name: &str) -> Result<Command, TopicError> {
         self.access.check(self.catalog, Verb::Configure, &self.access.exchange(name))?;
-        let (vhost, name) = (self.access.vhost.clone(), name.to_owned());
+        let vhost = self.access.vhost.clone();
+        let name = name.to_owned();
         let topic = self.super_stream(&name).ok_or_else(|| TopicError::NotFound(name.clone()))?;
         self.check_topic(&topic, Verb::Configure)?;
         let partitions = self.catalog.super_stream(&vhost, &name).into_iter().map(|(id, _)| id).collect();

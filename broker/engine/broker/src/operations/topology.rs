@@ -270,7 +270,8 @@ impl Operations<'_> {
         bind: &Bind,
         check_owner: bool,
     ) -> Result<Result<Destination, OperationError>, OperationError> {
-        let (vhost, write) = (&self.access.vhost, Verb::Write);
+        let vhost = &self.access.vhost;
+        let write = Verb::Write;
         Ok(match &bind.destination {
             DestinationName::Exchange(name) => {
                 self.access.check(self.catalog, write, &self.access.exchange(name))?;

@@ -54,7 +54,9 @@ impl Watchdog {
         allowance: impl Fn() -> Duration,
         report_stall: impl Fn(bool),
     ) -> io::Error {
-        let (mut checks, mut checked, mut silent) = (ticks(config.keep_alive), Instant::now(), 0);
+        let mut checks = ticks(config.keep_alive);
+        let mut checked = Instant::now();
+        let mut silent = 0;
         while config.keep_alive * silent < config.keep_alive_timeout + allowance() {
             checks.tick().await;
             // The first tick is immediate, and a late one may be followed closely by the next.
@@ -98,7 +100,8 @@ impl Reader<'_> {
     /// The next turn, with its attachments.
     async fn turn(&mut self) -> io::Result<(Frame, Vec<Bytes>)> {
         let turn = Frame::parse(self.frame(MAX_MESSAGE_BYTES).await?)?;
-        let (mut attachments, mut remaining) = (Vec::new(), MAX_MESSAGE_BYTES);
+        let mut attachments = Vec::new();
+        let mut remaining = MAX_MESSAGE_BYTES;
         for attachment in &turn.rest.attachments {
             let bytes = self.bytes(usize::try_from(attachment.length).unwrap_or(usize::MAX), remaining).await?;
             remaining -= bytes.len();
@@ -174,7 +177,8 @@ fn split_stream(stream: Stream, watchdog: &Watchdog) -> (Reader<'_>, Writer) {
 
 /// Runs this node's stream to a peer until it ends.
 pub(super) async fn run_outgoing(outgoing: &mut Outgoing<'_>) -> Result<Infallible, DialError> {
-    let (config, watchdog) = (&outgoing.links.config, Watchdog::default());
+    let config = &outgoing.links.config;
+    let watchdog = Watchdog::default();
     let silent = |_| DialError::Silent(config.handshake);
     let address = outgoing.address.to_string();
     let stream = timeout(config.handshake, warren_trust::dial(&address, &config.trust)).await.map_err(silent)??;
@@ -255,7 +259,8 @@ async fn read_answer(reader: &mut Reader<'_>) -> Result<LinkAnswer, DialError> {
 
 /// Serves a peer's stream to this node until it ends, and sends the reason to the peer.
 pub(super) async fn serve(links: Arc<Inner>, stream: Stream) {
-    let (config, watchdog) = (&links.config, Watchdog::default());
+    let config = &links.config;
+    let watchdog = Watchdog::default();
     let (mut reader, mut writer) = split_stream(stream, &watchdog);
     let served = async {
         let first = async {

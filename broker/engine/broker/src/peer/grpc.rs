@@ -43,7 +43,8 @@ impl Link for Service {
     type LinkStream = ReceiverStream<Result<LinkAnswer, Status>>;
 
     async fn link(&self, request: Request<Streaming<Turn>>) -> Result<Response<Self::LinkStream>, Status> {
-        let (links, mut turns) = (self.0.clone(), request.into_inner());
+        let links = self.0.clone();
+        let mut turns = request.into_inner();
         let first = timeout(links.config.handshake, turns.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello"))??.unwrap_or_default();
         let (mut incoming, welcome) = Incoming::admit(links.clone(), first)?;

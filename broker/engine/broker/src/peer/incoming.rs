@@ -41,7 +41,9 @@ impl Incoming {
 
     /// Returns a function that reports whether the stream is stalled.
     pub(super) fn stall_reporter(&self) -> impl Fn(bool) + use<> {
-        let (links, from, stream) = (Arc::clone(&self.links), self.from, self.stream);
+        let links = Arc::clone(&self.links);
+        let from = self.from;
+        let stream = self.stream;
         move |is_stalled| links.peers.stalled(from, stream, is_stalled)
     }
 
@@ -76,7 +78,8 @@ impl Incoming {
 
     /// Passes on direct replies and notices. Changes of filters wait until the link is up, because they end with it.
     async fn take_unqueued(&mut self, messages: Vec<Direct>) -> Result<(), Status> {
-        let (mut replies, mut notices) = (Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut notices = Vec::new();
         for message in messages {
             match message.kind {
                 Some(Kind::Notice(notice)) => notices.push(subscribers::decode(notice).map_err(invalid)?),

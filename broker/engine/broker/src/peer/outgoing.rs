@@ -378,7 +378,8 @@ async fn dial(links: Arc<Inner>, node: NodeId, address: SocketAddr) {
             Err(DialError::NoFrames) => grpc::run_outgoing(&mut outgoing).await,
             ended => ended,
         };
-        let (error, is_accepted) = (error.to_string(), outgoing.is_accepted);
+        let error = error.to_string();
+        let is_accepted = outgoing.is_accepted;
         // Log the same error only once, not at every attempt.
         if is_accepted || error != last_error {
             tracing::warn!(node = links.peers.name(node), %address, %error, "no link to peer");

@@ -117,7 +117,8 @@ impl Splitter {
 
     /// Takes one turn's worth of the ordinary messages at the front.
     fn release(&mut self) -> Vec<(QueueId, QueueMessage)> {
-        let (mut released, mut total) = (Vec::new(), 0);
+        let mut released = Vec::new();
+        let mut total = 0;
         while let Some(Waiting { queue, message, weight, .. }) =
             self.waiting.pop_front_if(|next| total + next.weight <= TURN_BYTES)
         {

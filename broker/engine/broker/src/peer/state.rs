@@ -183,7 +183,8 @@ impl Peers {
     fn change<T>(&self, node: NodeId, change: impl FnOnce(&mut Peer) -> T) -> T {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
-        let (before, streams) = (peer.process, peer.pair());
+        let before = peer.process;
+        let streams = peer.pair();
         let result = change(peer);
         if peer.pair() != streams {
             if let Some((link, process)) = peer.up.take().zip(before) {

@@ -156,7 +156,8 @@ impl Node {
 }
 
 async fn pair() -> (Node, Node) {
-    let (a, b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
+    let a = Node::start(process(1, 1), None, |_| {}).await;
+    let b = Node::start(process(2, 1), None, |_| {}).await;
     a.set_peers(&[&b], &[2]);
     b.set_peers(&[&a], &[1]);
     (a, b)
@@ -192,7 +193,8 @@ async fn messages_arrive_in_order_both_ways() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_very_large_message_is_overtaken_only_by_other_queues() {
     let (a, b) = pair().await;
-    let ((_, to_b), _) = (a.up().await, b.up().await);
+    let (_, to_b) = a.up().await;
+    let _ = b.up().await;
     let other = |index| (QueueId(2), durable(index).1);
     let sent = [large(1, TURN_BYTES + 1), durable(1), other(2), large(2, TURN_BYTES + 1), durable(3)];
     to_b.send(sent.to_vec());
@@ -208,7 +210,8 @@ async fn a_very_large_message_is_overtaken_only_by_other_queues() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_needs_both_directions() {
-    let (a, b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
+    let a = Node::start(process(1, 1), None, |_| {}).await;
+    let b = Node::start(process(2, 1), None, |_| {}).await;
     a.set_peers(&[&b], &[2]);
     // Only one stream exists.
     let greeted = async {
@@ -357,7 +360,8 @@ fn framed(turn: &Turn) -> Vec<u8> {
 
 /// Sends these frames to a node, and returns its output until it closes the connection.
 async fn answers_to(node: &Node, frames: &[u8]) -> String {
-    let (mut stream, mut response) = (TcpStream::connect(node.address).await.unwrap(), Vec::new());
+    let mut stream = TcpStream::connect(node.address).await.unwrap();
+    let mut response = Vec::new();
     stream.write_all(&[frames::PREFACE, frames].concat()).await.unwrap();
     within(stream.read_to_end(&mut response)).await.unwrap();
     String::from_utf8_lossy(&response).into_owned()
@@ -366,9 +370,11 @@ async fn answers_to(node: &Node, frames: &[u8]) -> String {
 #[tokio::test]
 async fn silence_and_bad_frames_end_a_stream_and_idleness_does_not() {
     let quick = |config: &mut LinkConfig| {
-        (config.keep_alive, config.keep_alive_timeout) = (Duration::from_millis(20), Duration::from_millis(200));
+        config.keep_alive = Duration::from_millis(20);
+        config.keep_alive_timeout = Duration::from_millis(200);
     };
-    let (a, b) = (Node::start(process(1, 1), None, quick).await, Node::start(process(2, 1), None, quick).await);
+    let a = Node::start(process(1, 1), None, quick).await;
+    let b = Node::start(process(2, 1), None, quick).await;
     a.set_peers(&[&b], &[2]);
     b.set_peers(&[&a], &[1]);
     a.up().await;
@@ -388,8 +394,10 @@ async fn silence_and_bad_frames_end_a_stream_and_idleness_does_not() {
 
 #[tokio::test]
 async fn a_peer_without_plain_frames_is_called_by_grpc() {
-    let (a, mut b) = (Node::start(process(1, 1), None, |_| {}).await, Node::start(process(2, 1), None, |_| {}).await);
-    let (listener, inner) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), &b.links.inner);
+    let a = Node::start(process(1, 1), None, |_| {}).await;
+    let mut b = Node::start(process(2, 1), None, |_| {}).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let inner = &b.links.inner;
     b.address = listener.local_addr().unwrap();
     let earlier = grpc::server(&inner.config).add_service(grpc::service(inner.clone()));
     tokio::spawn(earlier.serve_with_incoming(warren_trust::connections(listener, inner.config.trust.clone())));

@@ -160,7 +160,8 @@ mod tests {
             let got = chosen.iter().filter(|queue| **queue == id).count();
             assert!(got.abs_diff(share) < 300, "queue {id}: {got}");
         }
-        let (empty, mut found) = (of(HashOn::RoutingKey, &[]), Found::default());
+        let empty = of(HashOn::RoutingKey, &[]);
+        let mut found = Found::default();
         empty.route(&RoutingInput::new(Addressed { keys: &["k"], ..Addressed::default() }), &mut found);
         assert!(found.queues.is_empty());
     }
@@ -187,7 +188,8 @@ mod tests {
     #[test]
     fn headers_and_properties_decide_instead_of_the_key() {
         let by = |headers: FieldTable, id: Option<&'static str>, timestamp| {
-            let (message_id, correlation_id) = (id.map(Into::into), id.map(Into::into));
+            let message_id = id.map(Into::into);
+            let correlation_id = id.map(Into::into);
             Metadata { headers: Some(headers), message_id, correlation_id, timestamp, ..Metadata::default() }
         };
         let weights = [(1, "1"), (2, "1"), (3, "1"), (4, "1"), (5, "1"), (6, "1"), (7, "1")];

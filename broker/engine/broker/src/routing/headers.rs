@@ -114,7 +114,9 @@ mod tests {
 
     #[test]
     fn all_or_any_of_the_arguments_must_match() {
-        let (a, b, x) = (("a", Value::I32(1)), ("b", Value::text("t")), ("x-c", Value::Bool(true)));
+        let a = ("a", Value::I32(1));
+        let b = ("b", Value::text("t"));
+        let x = ("x-c", Value::Bool(true));
         let kind = |kind: &str| ("x-match", Value::text(kind));
         let cases = [
             (vec![kind("all"), a.clone(), b.clone()], vec![a.clone(), b.clone()], true),
@@ -170,7 +172,8 @@ mod tests {
 
     /// RabbitMQ's algorithm, on two lists sorted by name.
     fn rabbit(mut binding: &[(&str, Value)], mut headers: &[(&str, Value)], kind: &str) -> bool {
-        let (mut all, mut any) = (true, false);
+        let mut all = true;
+        let mut any = false;
         while let [(wanted, value), rest @ ..] = binding {
             if *wanted == "x-match" || (wanted.starts_with("x-") && !kind.ends_with("-with-x")) {
                 binding = rest;
@@ -190,7 +193,8 @@ mod tests {
                     let met = *value == Value::Void || are_equal(value, found);
                     any |= met;
                     all &= met;
-                    (binding, headers) = (rest, later);
+                    binding = rest;
+                    headers = later;
                 }
             }
         }

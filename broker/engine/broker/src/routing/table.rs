@@ -367,7 +367,8 @@ impl Table {
     /// Whether a message to this exchange can reach an exchange that reads more than routing keys.
     pub(super) fn reads_properties(&self, vhost: &str, exchange: &str) -> bool {
         let Some(vhost) = self.0.get(vhost) else { return false };
-        let (mut pending, mut visited) = (vec![exchange], BTreeSet::new());
+        let mut pending = vec![exchange];
+        let mut visited = BTreeSet::new();
         while let Some(name) = pending.pop() {
             let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) else { continue };
             if exchange.reads_properties() {
@@ -396,7 +397,8 @@ impl Table {
             found.exchanges.push(&**vhost.exchanges.get_key_value(exchange)?.0);
         }
         let message = RoutingInput::new(message);
-        let (mut visited, mut scopes) = (BTreeSet::new(), Vec::new());
+        let mut visited = BTreeSet::new();
+        let mut scopes = Vec::new();
         while let Some(name) = found.exchanges.pop() {
             // Exchanges may be bound in a cycle.
             if let Some(exchange) = vhost.exchanges.get(name).filter(|_| visited.insert(name)) {

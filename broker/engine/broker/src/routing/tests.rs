@@ -185,7 +185,8 @@ fn with(name: &str, kind: ExchangeKind, arguments: &[(&str, &str)]) -> Command {
 #[test]
 fn an_unroutable_message_goes_to_the_alternate_exchange_once() {
     let mut world = World::new();
-    let (lost, found) = (world.declare("lost"), world.declare("found"));
+    let lost = world.declare("lost");
+    let found = world.declare("found");
     world.apply(&with("a", ExchangeKind::Direct, &[("alternate-exchange", "b")]));
     assert_eq!(world.route("a", "k"), Some(vec![]), "there is no such exchange yet");
     world.apply(&with("b", ExchangeKind::Direct, &[("alternate-exchange", "c")]));
@@ -210,7 +211,8 @@ fn an_unroutable_message_goes_to_the_alternate_exchange_once() {
 #[test]
 fn a_policy_sets_and_removes_the_alternate_exchange() {
     let mut world = World::new();
-    let (lost, own) = (world.declare("lost"), world.declare("own"));
+    let lost = world.declare("lost");
+    let own = world.declare("own");
     for name in ["a", "ae", "other"] {
         world.apply(&exchange(name, ExchangeKind::Fanout));
     }
@@ -233,7 +235,8 @@ fn a_policy_sets_and_removes_the_alternate_exchange() {
 #[test]
 fn several_keys_reach_each_queue_once() {
     let mut world = World::new();
-    let (p, q) = (world.declare("p"), world.declare("q"));
+    let p = world.declare("p");
+    let q = world.declare("q");
     for (exchange, queue, key) in [("amq.direct", "p", "k"), ("amq.topic", "q", "l.#"), ("amq.topic", "p", "k")] {
         world.apply(&Command::Bind(to_queue(exchange, queue, key)));
     }

@@ -86,7 +86,10 @@ impl Shards {
         let (listed, log) = listing.await?;
         let end = listed.last().map(|last| last.offset).filter(|_| listed.len() < limit);
         self.read_log(queue, log, move |reader| {
-            let (mut page, mut returned, mut examined, now) = (Page::default(), 0, 0, clock::wall());
+            let mut page = Page::default();
+            let mut returned = 0;
+            let mut examined = 0;
+            let now = clock::wall();
             let visit = |listed: Listed, found: Option<(Message, u64)>| {
                 page.last = Some(listed.offset).filter(|offset| Some(*offset) != end);
                 if let Some((mut message, stored_at)) = found.filter(|_| listed.state != MessageState::Leaving) {

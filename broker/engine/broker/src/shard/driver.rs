@@ -336,7 +336,8 @@ impl Driver {
         self.accounts.on_sending(&messages);
         self.send(&mut messages);
         self.reply(&mut replies);
-        (self.effects.messages, self.effects.replies) = (reusable(messages), reusable(replies));
+        self.effects.messages = reusable(messages);
+        self.effects.replies = reusable(replies);
         self.accounts.end_turn(&self.shard);
         for request in reads {
             let offloaded = request.run.and_then(|_| self.shard.stored_log(request.queue));

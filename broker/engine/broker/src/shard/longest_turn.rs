@@ -15,8 +15,8 @@ pub(super) struct LongestTurn([AtomicU64; 2]);
 impl LongestTurn {
     pub(super) fn record(&self, began: Moment, ended: Moment) {
         let minute = ended.0 / MINUTE;
-        let (slot, value) =
-            (&self.0[minute as usize % 2], minute << 32 | ended.micros_since(began).min(u32::MAX.into()));
+        let slot = &self.0[minute as usize % 2];
+        let value = minute << 32 | ended.micros_since(began).min(u32::MAX.into());
         // Shards share the slot, and most turns need not write to it.
         if slot.load(Relaxed) < value {
             slot.fetch_max(value, Relaxed);

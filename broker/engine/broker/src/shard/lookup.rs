@@ -47,7 +47,8 @@ pub(super) fn look_up<T>(
     mut visit: impl FnMut(T, Option<Found>) -> ControlFlow<()>,
 ) -> Result<(), ReadError> {
     // One read serves all messages that are close together.
-    let (mut window, mut next) = (VecDeque::<(u64, Found)>::new(), Index(0));
+    let mut window = VecDeque::<(u64, Found)>::new();
+    let mut next = Index(0);
     for item in wanted {
         let (offset, entry) = place(&item);
         loop {
@@ -60,7 +61,8 @@ pub(super) fn look_up<T>(
             next = last.index.next();
             for mut entry in entries.into_iter().filter(|it| record::offsets(it).is_ok_and(|it| it.end > offset)) {
                 record::add_envelopes(&mut entry, CODEC);
-                let (time, messages) = (record::time(&entry).unwrap_or(0), record::messages(&entry));
+                let time = record::time(&entry).unwrap_or(0);
+                let messages = record::messages(&entry);
                 window.extend(messages.into_iter().flatten().map(|(at, message)| (at.0, (message, time))));
             }
         }

@@ -152,7 +152,8 @@ impl Shards {
         let count = config.count.max(1);
         let mut shards: Vec<warren_shard::Shard> =
             (0..count).map(|_| warren_shard::Shard::new(config.me, config.settings.clone())).collect();
-        let (mut recovered, mut damaged) = (Vec::new(), Vec::new());
+        let mut recovered = Vec::new();
+        let mut damaged = Vec::new();
         recovery::replicas(&*config.store, config.me, &config.settings.replica, |queue, replica| {
             damaged.extend(replica.damage().map(|damage| (queue, damage)));
             shards[shard_of(queue, count)].recover(queue, replica);
@@ -180,7 +181,8 @@ impl Shards {
         let readers =
             Readers::start(config.store.clone(), offloaded.clone(), mailboxes.clone(), Arc::clone(&throttle), results)?;
         let lease = Arc::new(AtomicU64::new(0));
-        let (traces, longest_turn) = (Arc::<Traces>::default(), Arc::<LongestTurn>::default());
+        let traces = Arc::<Traces>::default();
+        let longest_turn = Arc::<LongestTurn>::default();
         let node = NodeContext {
             lease: lease.clone(),
             catalog: Arc::clone(&config.catalog),

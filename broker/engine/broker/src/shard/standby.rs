@@ -54,8 +54,10 @@ impl Shards {
         budget: &mut usize,
         deadline: Instant,
     ) -> (Vec<Saved>, bool) {
-        let (live, mut index) = (&contents.live, contents.entry);
-        let (mut found, mut wanted) = (Vec::new(), live.first_from(from));
+        let live = &contents.live;
+        let mut index = contents.entry;
+        let mut found = Vec::new();
+        let mut wanted = live.first_from(from);
         let is_usable = |(last, end): &(Position, u64)| Some(*end) <= wanted && !contents.log.contradicts(*last);
         let mut bookmark = self.inner.bookmarks.lock().remove(&queue).filter(is_usable);
         index = bookmark.map_or(index, |(last, _)| index.max(last.index.next()));

@@ -311,7 +311,8 @@ async fn a_queue_survives_its_leader(
     introduce(&[&a, &b, &c]);
 
     // Publish through one mirror, and consume through the other.
-    let (mut publisher, mut consumer) = (Client::connect(&b), Client::connect(&c));
+    let mut publisher = Client::connect(&b);
+    let mut consumer = Client::connect(&c);
     consumer.consume();
     consumer.until("attached", |client| client.attached).await;
     for batch in 0..20 {
@@ -324,7 +325,8 @@ async fn a_queue_survives_its_leader(
 
     // The leader dies during publishing. Clients notice nothing.
     publisher.publish(1000..1500);
-    let (dead, address) = (a.process, a.address);
+    let dead = a.process;
+    let address = a.address;
     a.kill().await;
     publisher.publish(1500..2000);
     catalog.elect(dead, b.process);
@@ -387,7 +389,9 @@ async fn a_damaged_entry_is_repaired_from_other_replicas() {
         let store = stores[usize::try_from(number).unwrap() - 1].clone();
         Node::start(&catalog, process(number, boot), store, None).await
     };
-    let (a, b, c) = (start(1, 1).await, start(2, 1).await, start(3, 1).await);
+    let a = start(1, 1).await;
+    let b = start(2, 1).await;
+    let c = start(3, 1).await;
     introduce(&[&a, &b, &c]);
     let mut publisher = Client::connect(&a);
     for batch in 0..20 {

@@ -68,7 +68,8 @@ impl Throttle {
         if state.limit != limit {
             state.free_at = None;
         }
-        (state.limit, state.replicas) = (limit, replicas);
+        state.limit = limit;
+        state.replicas = replicas;
         self.changed.notify_one();
     }
 
@@ -146,7 +147,8 @@ mod tests {
         assert!(throttle.admit(read(1, 8, false)).is_some(), "an old replica");
         assert!([2, 1].into_iter().all(|queue| throttle.admit(read(queue, 7, false)).is_none()));
 
-        let (start, mut state) = (Instant::now(), throttle.state.lock());
+        let start = Instant::now();
+        let mut state = throttle.state.lock();
         let at = |millis| start + Duration::from_millis(millis);
         assert_eq!(state.take(at(0)).map(|read| read.request.queue), Some(QueueId(1)));
         state.charge(&read(1, 7, false).request, 500, at(0));

@@ -86,7 +86,8 @@ struct Inner {
 impl OffloadedReader {
     /// Creates a reader whose downloads run on the current runtime.
     pub(crate) fn new(bucket: Option<Bucket>, incidents: Incidents) -> Self {
-        let (runtime, downloads) = (Handle::current(), Semaphore::new(MAX_DOWNLOADS));
+        let runtime = Handle::current();
+        let downloads = Semaphore::new(MAX_DOWNLOADS);
         let (pending, reported, warned) = Default::default();
         Self(Arc::new(Inner { bucket, runtime, incidents, downloads, pending, reported, warned }))
     }

@@ -135,7 +135,8 @@ mod tests {
         let spill = SpillFile::new(data.path(), 0);
         let [one, two] = [1, 2].map(|byte| spill.write(&[byte; PAGE_BYTES]).unwrap());
         spill.free(one);
-        let (three, mut page) = (spill.write(&[3; PAGE_BYTES]).unwrap(), [0; PAGE_BYTES]);
+        let three = spill.write(&[3; PAGE_BYTES]).unwrap();
+        let mut page = [0; PAGE_BYTES];
         spill.read(two, &mut page);
         assert_eq!(page, [2; PAGE_BYTES]);
         assert!(spill.try_read(one, &mut page).is_err(), "another page is in its place");

@@ -63,7 +63,8 @@ impl Replay {
         }
         let catalog = broker.catalog();
         let source = catalog.exchange(&bind.vhost, &bind.exchange).ok()?;
-        let (stream, length) = (source.history()?, history::length(&source.arguments));
+        let stream = source.history()?;
+        let length = history::length(&source.arguments);
         Some(Self { broker: Arc::clone(broker), bind: bind.clone(), stream, length })
     }
 

@@ -141,7 +141,8 @@ impl LocalChannel {
     }
 
     async fn store(&mut self, queue: QueueId, named: NamedRequest) -> bool {
-        let (request, Session { connection, channel, .. }) = (FIRST_REQUEST | next(), self.session);
+        let request = FIRST_REQUEST | next();
+        let Session { connection, channel, .. } = self.session;
         let answer = self.ask(queue, request, Local::Named { connection, channel, request, named: named.into() }).await;
         matches!(answer, Ok(ToChannel::Named { answer: NamedAnswer::Stored, .. }))
     }

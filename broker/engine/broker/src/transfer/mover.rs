@@ -375,7 +375,8 @@ impl Mover {
         if self.source(&moving).is_none() {
             return;
         }
-        let (leader, Transfer { offset, reason, message, .. }) = ((moving.source, moving.epoch), &moving.transfer);
+        let leader = (moving.source, moving.epoch);
+        let Transfer { offset, reason, message, .. } = &moving.transfer;
         if !moving.obstacles.is_empty() {
             let Moving { is_notice, dropped, .. } = moving;
             let progress = Progress { is_notice, routed: moving.routed.as_slice().into(), dropped };

@@ -41,7 +41,8 @@ async fn move_messages(
     let mut mover = Mover::new(session, Arc::clone(&routing), max_properties_size);
     let (to, mut answers) = events::channel(None);
     queues.register(session.connection, to);
-    let (mut moved, mut answered) = (Vec::new(), Vec::new());
+    let mut moved = Vec::new();
+    let mut answered = Vec::new();
     loop {
         tokio::select! {
             count = moves.recv_many(&mut moved, MAX_BATCHES) => if count == 0 { return },

@@ -146,7 +146,9 @@ fn dead(offset: u64, reason: Reason) -> Transfer {
 #[test]
 fn a_message_has_arrived_when_all_its_queues_have_confirmed_it() {
     let mut world = World::new();
-    let (source, one, two) = (world.queue("source"), world.queue("one"), world.queue("two"));
+    let source = world.queue("source");
+    let one = world.queue("one");
+    let two = world.queue("two");
     world.bind("amq.fanout", "one", "");
     world.bind("amq.fanout", "two", "");
     world.moves(source, Some(to("amq.fanout", None)), vec![dead(7, Reason::Rejected), dead(8, Reason::Rejected)]);
@@ -174,7 +176,8 @@ fn a_message_has_arrived_when_all_its_queues_have_confirmed_it() {
 fn another_mover_gives_a_repeated_transfer_the_same_origin() {
     let origins = |floor| {
         let mut world = World::new();
-        let (source, _) = (world.queue("source"), world.queue("target"));
+        let source = world.queue("source");
+        let _ = world.queue("target");
         let transfers = [7, 8].map(|offset| Transfer { floor, ..dead(offset, Reason::Rejected) });
         world.moves(source, Some(to("", Some("target"))), transfers.into());
         let published = world.take().0.into_iter();
@@ -201,7 +204,8 @@ fn an_unroutable_transfer_completes_immediately() {
 #[test]
 fn a_direct_subscriber_receives_a_dead_letter_once_and_does_not_satisfy_at_least_once() {
     let mut world = World::new();
-    let (source, transfer) = (world.queue("source"), dead(1, Reason::Expired));
+    let source = world.queue("source");
+    let transfer = dead(1, Reason::Expired);
     let mut subscriber = Subscriber::new(world.routes.subscribers(), "/", "amq.topic", 1 << 20, Spool::default());
     subscriber.subscribe("dead/+");
     let to = to("amq.topic", Some("dead.letter"));
@@ -238,7 +242,9 @@ fn a_dead_letter_without_a_route_is_kept_under_at_least_once() {
 #[test]
 fn a_target_that_refuses_gets_only_retries_while_the_others_get_new_messages() {
     let mut world = World::new();
-    let (source, one, two) = (world.queue("source"), world.queue("one"), world.queue("two"));
+    let source = world.queue("source");
+    let one = world.queue("one");
+    let two = world.queue("two");
     world.bind("amq.fanout", "one", "");
     world.bind("amq.fanout", "two", "");
     let to = || Some(to("amq.fanout", None));
@@ -279,7 +285,9 @@ fn a_message_that_can_never_fit_does_not_block_its_target() {
 #[test]
 fn a_message_for_a_deleted_queue_goes_to_its_replacement_only() {
     let mut world = World::new();
-    let (source, one, two) = (world.queue("source"), world.queue("one"), world.queue("two"));
+    let source = world.queue("source");
+    let one = world.queue("one");
+    let two = world.queue("two");
     world.bind("amq.fanout", "one", "");
     world.bind("amq.fanout", "two", "");
     world.moves(source, Some(to("amq.fanout", None)), vec![dead(7, Reason::Rejected)]);
@@ -299,7 +307,8 @@ fn a_message_for_a_deleted_queue_goes_to_its_replacement_only() {
 #[test]
 fn a_former_leader_receives_no_reports() {
     let mut world = World::new();
-    let (source, one) = (world.queue("source"), world.queue("one"));
+    let source = world.queue("source");
+    let one = world.queue("one");
     let over = |queue| Moves { queue, dead_letter: None, transfers: Transfers::Over };
     world.moves(source, Some(to("", Some("one"))), vec![dead(7, Reason::Rejected), dead(8, Reason::Rejected)]);
     world.take();
@@ -326,7 +335,9 @@ fn only_rejected_messages_may_return_to_their_own_queue() {
 #[test]
 fn cc_keys_route_dead_letters_unless_the_queue_sets_a_routing_key() {
     let mut world = World::new();
-    let (source, k, other) = (world.queue("source"), world.queue("k"), world.queue("other"));
+    let source = world.queue("source");
+    let k = world.queue("k");
+    let other = world.queue("other");
     let cc = FieldTable::from([("CC", Wire::Array([Wire::from("other")].into_iter().collect()))]);
     let properties = PropertiesBuilder { headers: Some(cc), ..PropertiesBuilder::default() }.encode();
     let mut transfer = dead(1, Reason::Rejected);
@@ -409,7 +420,9 @@ fn a_publisher_is_notified_of_the_outcome() {
 #[test]
 fn the_notification_follows_the_dead_letter_and_is_not_requested_again() {
     let mut world = World::new();
-    let (source, parking, notices) = (world.queue("source"), world.queue("parking"), world.queue("notices"));
+    let source = world.queue("source");
+    let parking = world.queue("parking");
+    let notices = world.queue("notices");
     let to = || Some(to("", Some("parking")));
     world.moves(source, to(), vec![watched(7, Reason::Rejected)]);
     let (published, _) = world.take();

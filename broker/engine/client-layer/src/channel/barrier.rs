@@ -54,7 +54,8 @@ impl Barrier {
             }
             lost_consumer && declared.auto_delete
         };
-        let (connection, request) = (ctx.info.id, ctx.clients.next_request_id());
+        let connection = ctx.info.id;
+        let request = ctx.clients.next_request_id();
         let message = if may_delete {
             Local::Close { connection, channel, request, if_unused: true, if_empty: false }
         } else {

@@ -123,7 +123,8 @@ impl Channel {
 
     fn attach(&mut self, ctx: &mut Context, consume: Consume) -> Result<(), ChannelError> {
         let Consume { queue: queue_name, tag, no_ack, exclusive, arguments } = consume;
-        let (parsed, prefetch) = (from_wire(&arguments), self.prefetch);
+        let parsed = from_wire(&arguments);
+        let prefetch = self.prefetch;
         let shares_prefetch = self.channel_prefetch != 0;
         let consuming = Consuming { queue: &queue_name, arguments: &parsed, no_ack, prefetch, shares_prefetch };
         let Granted { queue, priority, reading, is_browser, selector, site, cancel_on_failover } =

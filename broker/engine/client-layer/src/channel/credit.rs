@@ -43,7 +43,8 @@ impl Channel {
     /// [`Sink::drained`] follows the last delivery. There is no reply.
     pub fn grant(&mut self, ctx: &mut Context, sink: &mut impl Sink, messages: u32, drain: bool) {
         let Some(credit) = &mut self.credit else { return };
-        (credit.remaining, credit.drain) = (messages, drain.then_some(Drain::Requested));
+        credit.remaining = messages;
+        credit.drain = drain.then_some(Drain::Requested);
         self.resume(ctx, sink);
         self.send_credit(ctx);
     }
@@ -89,7 +90,8 @@ impl Channel {
             false => (credit.remaining.saturating_sub(self.parked.len() as u32), credit.at_queue),
         };
         credit.at_queue = wanted;
-        let (key, drain) = (ctx.consumer_key(self.number, *number), credit.drain.is_some());
+        let key = ctx.consumer_key(self.number, *number);
+        let drain = credit.drain.is_some();
         ctx.batch.push(consumer.queue, Local::Flow { consumer: key, credit: wanted, unused, drain });
     }
 
@@ -110,7 +112,8 @@ impl Channel {
         let Some(Credit { remaining, drain: drain @ Some(_), .. }) = &mut self.credit else { return };
         let is_empty = *drain == Some(Drain::Answered) && self.parked.is_empty() && !self.streams.has_backlog();
         if *remaining == 0 || is_empty {
-            (*remaining, *drain) = (0, None);
+            *remaining = 0;
+            *drain = None;
             sink.drained();
         }
     }

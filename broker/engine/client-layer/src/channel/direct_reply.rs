@@ -77,7 +77,8 @@ impl Channel {
     /// Declares the pseudo-queue or a requester's address, which checks whether the requester still exists.
     pub(super) fn declare_address(&mut self, ctx: &mut Context, name: String) {
         let is_present = Address::parse(name.as_bytes()).map(|address| ctx.broker().direct().is_present(address));
-        let (is_pseudo_queue, resource) = (name == direct::QUEUE, ctx.access.queue(&name));
+        let is_pseudo_queue = name == direct::QUEUE;
+        let resource = ctx.access.queue(&name);
         let result = async move {
             let exists = match is_present {
                 _ if is_pseudo_queue => true,

@@ -125,7 +125,8 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         while let Some((publish, rest)) = batch.rest.split_first() {
             batch.routed.push(self.route(ctx, publish.clone())?);
-            (batch.rest, self.authorization_waits) = (rest, 0);
+            batch.rest = rest;
+            self.authorization_waits = 0;
         }
         batch.routed.drain(..).try_for_each(|routed| self.submit(ctx, sink, routed))
     }
@@ -165,14 +166,16 @@ impl Channel {
         let destinations = self.router.route(&mut ctx.routes, &*ctx.clients.broker, source, &mut message);
         // An undecided publish is counted when it is repeated.
         if destinations.is_ok() || !ctx.access.is_undecided() {
-            let (is_first, is_confirmed) = (self.counters.published == 0, self.confirms.is_enabled());
+            let is_first = self.counters.published == 0;
+            let is_confirmed = self.confirms.is_enabled();
             self.count(ctx, |counters| {
                 counters.published += 1;
                 counters.publishers += u64::from(is_first);
                 counters.to_confirm += u64::from(is_confirmed);
             });
         }
-        let (Destinations { queues, audience, replies }, mandatory) = (destinations?, message.is_mandatory());
+        let Destinations { queues, audience, replies } = destinations?;
+        let mandatory = message.is_mandatory();
         let message = message.into_message(&mut self.scratch);
         Ok(Routed { queues, audience, replies, message, mandatory, is_uncertain })
     }
@@ -310,7 +313,8 @@ impl Channel {
         self.confirms.take_due(|confirm| match confirm {
             Confirm::Ack { .. } => sink.confirm(confirm),
             Confirm::Nack { tag } => {
-                let (catalog, refusal) = (ctx.broker().catalog(), refusals.get(&tag));
+                let catalog = ctx.broker().catalog();
+                let refusal = refusals.get(&tag);
                 // A queue that was deleted has neither a name nor a limit.
                 let queue = refusal.and_then(|(queue, _)| catalog.queue(*queue)).map(|queue| &*queue.name);
                 let is_full = queue.is_some() && refusal.is_some_and(|(_, why)| *why == Refusal::Full);

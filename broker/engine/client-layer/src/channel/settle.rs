@@ -59,7 +59,8 @@ pub(super) fn dispose(
         Disposition::Release => ctx.batch.release(delivery.queue, delivery.offset),
         Disposition::Decline { is_counted } => match delivery.consumer {
             Some(number) => {
-                let (consumer, offsets) = (ctx.consumer_key(channel, number), vec![delivery.offset]);
+                let consumer = ctx.consumer_key(channel, number);
+                let offsets = vec![delivery.offset];
                 ctx.batch.push(delivery.queue, Local::Decline { consumer, offsets, is_counted });
             }
             None => ctx.batch.give_back(delivery.queue, delivery.offset),

@@ -52,7 +52,8 @@ impl Channel {
             if let Some(consumer) = attached
                 && self.expel(ctx, overdue)
             {
-                let (channel, timeout) = (self.number, overdue.timeout);
+                let channel = self.number;
+                let timeout = overdue.timeout;
                 let queue = self.consumers.get(&consumer).map(|consumer| consumer.queue_name.as_str());
                 tracing::warn!(
                     channel,

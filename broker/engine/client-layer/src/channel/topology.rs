@@ -240,7 +240,9 @@ impl Channel {
     /// Asks the leader to check the conditions of a deletion. If they hold, the leader closes the queue, so that they
     /// still hold when the catalog deletes it.
     fn close_queue(&mut self, ctx: &mut Context, deletion: Deletion) {
-        let (request, connection, channel) = (ctx.clients.next_request_id(), ctx.info.id, self.number);
+        let request = ctx.clients.next_request_id();
+        let connection = ctx.info.id;
+        let channel = self.number;
         let Delete { if_unused, if_empty, .. } = deletion.request;
         ctx.batch.push(deletion.queue, Local::Close { connection, channel, request, if_unused, if_empty });
         self.pending = Some(Pending::CloseQueue { request, deletion });

@@ -185,12 +185,14 @@ impl Unacked {
 
     /// The holdings of each consumer that holds a message.
     pub(super) fn holdings(&self) -> FxHashMap<u64, Holdings> {
-        let (mut all, now) = (FxHashMap::<u64, Holdings>::default(), Stamp::now());
+        let mut all = FxHashMap::<u64, Holdings>::default();
+        let now = Stamp::now();
         for (_, delivery) in self.iter().filter(|(_, delivery)| !delivery.is_requeued) {
             let (Some(consumer), age) = (delivery.consumer, now.since(delivery.at)) else { continue };
             let stalled = self.settled_at.map_or(age, |at| now.since(at).min(age));
             let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age, stalled });
-            (holdings.count, holdings.newest) = (holdings.count + 1, age);
+            holdings.count = holdings.count + 1;
+            holdings.newest = age;
         }
         all
     }

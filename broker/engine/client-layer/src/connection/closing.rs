@@ -96,7 +96,8 @@ impl ClosingConnection {
     fn start_cleanup(&mut self) {
         let context = &mut self.context;
         if std::mem::take(&mut context.owns_queues) {
-            let (broker, proposals) = (Arc::clone(&context.clients.broker), std::mem::take(&mut context.proposals));
+            let broker = Arc::clone(&context.clients.broker);
+            let proposals = std::mem::take(&mut context.proposals);
             self.cleanup = Some(tokio::spawn(warren_tasks::inherited(delete_exclusive_queues(
                 broker,
                 proposals,

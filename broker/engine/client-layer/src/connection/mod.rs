@@ -184,7 +184,8 @@ impl Connection {
     /// Whether the budgets, alarms and quotas allow reading from the socket.
     #[must_use]
     pub fn may_read(&self) -> bool {
-        let (unconfirmed, settings) = (self.context.unconfirmed, self.context.settings());
+        let unconfirmed = self.context.unconfirmed;
+        let settings = self.context.settings();
         !self.is_paused()
             && self.context.pause.is_none()
             && unconfirmed.bytes < settings.publish_budget

@@ -53,7 +53,8 @@ impl Connection {
         {
             return Poll::Ready(Event::TokenRenewed(self.on_token_verified(verified)));
         }
-        let (has_room, context) = (self.has_room(), &mut self.context);
+        let has_room = self.has_room();
+        let context = &mut self.context;
         if context.pause.take_if(|pause| pause.as_mut().poll(cx).is_ready()).is_some() {
             return Poll::Ready(Event::Alarm);
         }

@@ -48,7 +48,8 @@ impl Context {
             connection: self.info.name.clone(),
             user: self.info.user.clone(),
         };
-        let (session, confirms) = (self.start_session(CHANNEL), ConfirmTracker::new(self.first_sequence));
+        let session = self.start_session(CHANNEL);
+        let confirms = ConfirmTracker::new(self.first_sequence);
         self.firehose = Some(Box::new(Firehose { traced, session, confirms, queues: UsedQueues::default() }));
     }
 

@@ -303,7 +303,9 @@ impl Context {
     where
         F: Fn(Operations<'_>, &[Process]) -> Result<Command, E>,
     {
-        let (broker, access, owner) = (Arc::clone(&self.clients.broker), self.access.clone(), self.owner());
+        let broker = Arc::clone(&self.clients.broker);
+        let access = self.access.clone();
+        let owner = self.owner();
         async move {
             let live = broker.live();
             let check = || operation(Operations { catalog: &broker.catalog(), access: &access, owner }, &live);

@@ -30,7 +30,8 @@ impl Context {
     /// exclusive queues, which costs a catalog write.
     pub fn topology(&mut self, is_exclusive: bool) -> Topology {
         self.owns_queues |= is_exclusive;
-        let (broker, timeout) = (Arc::clone(&self.clients.broker), self.settings().confirm_timeout);
+        let broker = Arc::clone(&self.clients.broker);
+        let timeout = self.settings().confirm_timeout;
         Topology { broker, access: self.access.clone(), owner: self.owner(), timeout }
     }
 }
@@ -72,7 +73,9 @@ impl Topology {
     pub async fn declare_queue(&self, declare: Declare) -> Result<QueueId, ChannelError> {
         self.await_lease().await?;
         let Declare { name, durable, exclusive, auto_delete, arguments, .. } = declare;
-        let (vhost, owner, live) = (self.access.vhost.clone(), self.owner, self.broker.live());
+        let vhost = self.access.vhost.clone();
+        let owner = self.owner;
+        let live = self.broker.live();
         let declare =
             DeclareQueue { vhost, name, server_named: false, durable, exclusive, auto_delete, arguments, owner, live };
         let command = match self.check(|operations| operations.declare_queue(declare.clone())).await? {

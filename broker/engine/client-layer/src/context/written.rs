@@ -65,7 +65,9 @@ mod tests {
     #[test]
     fn deliveries_are_reported_only_after_their_last_byte() {
         let key = |number| ConsumerKey { process: PROCESS, connection: 1, channel: 1, number };
-        let (mut written, mut batch, queue) = (WrittenDeliveries::default(), Batch::default(), QueueId(7));
+        let mut written = WrittenDeliveries::default();
+        let mut batch = Batch::default();
+        let queue = QueueId(7);
         for number in [1, 2, 1] {
             written.add(queue, key(number));
         }
@@ -83,7 +85,8 @@ mod tests {
     #[test]
     fn each_partition_is_credited_with_its_own_deliveries() {
         let key = ConsumerKey { process: PROCESS, connection: 1, channel: 1, number: 1 };
-        let (mut written, mut batch) = (WrittenDeliveries::default(), Batch::default());
+        let mut written = WrittenDeliveries::default();
+        let mut batch = Batch::default();
         [0, 3, 3].into_iter().for_each(|partition| written.add(QueueId(7).with_partition(partition), key));
         written.end_turn(1);
         written.report(1, &mut batch);

@@ -72,13 +72,15 @@ pub(super) struct Heartbeats {
 impl Heartbeats {
     /// `tick` is the period of the connection's ticks.
     pub(super) fn new(intervals: HeartbeatIntervals, tick: Duration) -> Self {
-        let (send, receive) = (Timer::new(intervals.send, tick), Timer::new(intervals.receive, tick));
+        let send = Timer::new(intervals.send, tick);
+        let receive = Timer::new(intervals.receive, tick);
         Self { send, receive, sent: 0, has_read: true, silent_checks: 0 }
     }
 
     /// Polls the timers of the directions that do not use the connection's ticks.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Checks> {
-        let (send, receive) = (self.send.has_fired(cx), self.receive.has_fired(cx));
+        let send = self.send.has_fired(cx);
+        let receive = self.receive.has_fired(cx);
         if send || receive { Poll::Ready(Checks { send, receive }) } else { Poll::Pending }
     }
 

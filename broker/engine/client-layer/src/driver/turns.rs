@@ -147,7 +147,8 @@ impl<M: StateMachine> Turns<M> {
 
     async fn next_ready(&mut self) -> Ready<M::Work> {
         let Self { driver, machine, heartbeats, timer, first } = self;
-        let (may_read, deadline) = (machine.may_read(), machine.deadline());
+        let may_read = machine.may_read();
+        let deadline = machine.deadline();
         let (connection, buffers, work) = machine.sources();
         let mut work = pin!(work);
         let mut poll_sources = move |cx: &mut Context<'_>,

@@ -40,7 +40,9 @@ impl Socket {
     /// # Errors
     /// The read fails, or the input ends first.
     pub(crate) async fn begins_with(self, headers: &[&[u8; 8]]) -> io::Result<(Self, bool)> {
-        let (Self { mut reader, writer }, mut seen, mut count) = (self, [0; 8], 0);
+        let Self { mut reader, writer } = self;
+        let mut seen = [0; 8];
+        let mut count = 0;
         while count < seen.len() && headers.iter().any(|header| header.starts_with(&seen[..count])) {
             match reader.read(&mut seen[count..]).await? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),

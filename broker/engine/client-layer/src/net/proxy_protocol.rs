@@ -93,7 +93,8 @@ mod tests {
     }
 
     fn v2_header(addresses: impl Into<v2::Addresses>, command: v2::Command) -> Vec<u8> {
-        let (version, protocol) = (v2::Version::Two | command, v2::Protocol::Stream);
+        let version = v2::Version::Two | command;
+        let protocol = v2::Protocol::Stream;
         let mut header = Builder::with_addresses(version, protocol, addresses).build().unwrap();
         header.extend(b"AMQP");
         header

@@ -47,7 +47,9 @@ impl Rate {
 
     fn pay_until(&mut self, now: Instant) {
         let left = self.debt_at(now);
-        (self.paid, self.debt, self.at) = (self.paid + self.debt - left, left, self.at.max(now));
+        self.paid = self.paid + self.debt - left;
+        self.debt = left;
+        self.at = self.at.max(now);
     }
 }
 

@@ -65,7 +65,8 @@ impl Quotas {
         stored: &BTreeMap<Tenant, u64>,
         elsewhere: &BTreeMap<Tenant, QuotaUse>,
     ) -> BTreeMap<Tenant, QuotaUse> {
-        let (now, mut meters) = (Instant::now(), self.meters.lock());
+        let now = Instant::now();
+        let mut meters = self.meters.lock();
         if !meters.keys().eq(quotas.keys()) {
             let meter = |tenant: &Tenant| Arc::new(Mutex::new(Meter::new(tenant.clone(), now)));
             let entry = |tenant: &Tenant| (tenant.clone(), meters.remove(tenant).unwrap_or_else(|| meter(tenant)));
@@ -73,7 +74,8 @@ impl Quotas {
             self.generation.fetch_add(1, Relaxed);
         }
         let update = |((tenant, meter), quota): ((&Tenant, &Arc<Mutex<Meter>>), &Quota)| {
-            let (stored, elsewhere) = (stored.get(tenant).copied(), elsewhere.get(tenant).copied());
+            let stored = stored.get(tenant).copied();
+            let elsewhere = elsewhere.get(tenant).copied();
             let here = meter.lock().update(now, *quota, stored.unwrap_or(0), elsewhere.unwrap_or_default());
             (here != QuotaUse::default()).then(|| (tenant.clone(), here))
         };
@@ -117,8 +119,8 @@ impl Account {
         if std::mem::replace(&mut self.generation, generation) != generation {
             // A link is charged to its owner.
             let user = access.principal().user().map(|name| Tenant::User(name.to_owned()));
-            let (tenants, meters) =
-                (user.into_iter().chain([Tenant::Vhost(access.vhost.clone())]), quotas.meters.lock());
+            let tenants = user.into_iter().chain([Tenant::Vhost(access.vhost.clone())]);
+            let meters = quotas.meters.lock();
             self.meters = tenants.filter_map(|tenant| meters.get(&tenant).cloned()).collect();
         }
     }

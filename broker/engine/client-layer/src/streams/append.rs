@@ -31,7 +31,8 @@ impl Stream {
     /// A message was refused; others may have been appended. Only an append of one message or batch gets the precise
     /// reason for its producer's refusal.
     pub fn append(&self, messages: Vec<Message>) -> impl Future<Output = Result<Option<Offset>, StreamError>> + use<> {
-        let (stream, started) = (self.clone(), self.start_append(messages));
+        let stream = self.clone();
+        let started = self.start_append(messages);
         async move {
             let Some(appending) = started? else { return Ok(None) };
             let messages = appending.messages;
@@ -88,11 +89,13 @@ impl Stream {
         }
         let too_large = |error: OperationError| StreamError::TooLarge(error.to_string());
         OperationError::check_size("source name", import.source.len() as u64, MAX_NAME as u64).map_err(too_large)?;
-        let (mut span, mut bytes) = (0, 0);
+        let mut span = 0;
+        let mut bytes = 0;
         for (_, message) in &import.messages {
             let max_size = clients.settings.max_message_size;
             OperationError::check_size("message", message.body.len() as u64, max_size).map_err(too_large)?;
-            (span, bytes) = (span + message.span(), bytes + message.weight());
+            span = span + message.span();
+            bytes = bytes + message.weight();
         }
         self.0.streams.account().charge(span, bytes);
         let bounds = self.ask(Verb::Write, NamedRequest::Import(Box::new(import)), |answer| match answer {

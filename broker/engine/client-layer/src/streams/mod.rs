@@ -92,7 +92,8 @@ impl Streams {
     }
 
     fn new(clients: Arc<Clients>, protocol: &'static Protocol, vhost: String, access: Option<Access>) -> Self {
-        let (counters, port) = (clients.registry.counters_of(protocol), Port::open(Arc::clone(&clients)));
+        let counters = clients.registry.counters_of(protocol);
+        let port = Port::open(Arc::clone(&clients));
         Self(Arc::new(Shared {
             clients,
             vhost,
@@ -135,14 +136,17 @@ impl Streams {
         let catalog = self.0.clients.broker.catalog();
         let missing = || StreamError::NotFound(Resource::queue(&self.0.vhost, &id.to_string()));
         let queue = catalog.queue(id).ok_or_else(missing)?;
-        let (name, resource) = (queue.name.clone(), Resource::queue(&self.0.vhost, &queue.name));
+        let name = queue.name.clone();
+        let resource = Resource::queue(&self.0.vhost, &queue.name);
         if !queue.is_stream() && self.0.access.is_some() {
             return Err(StreamError::NotAStream(resource));
         }
         if !catalog.supports(Capability::StreamState) {
             return Err(StreamError::Unsupported);
         }
-        let (streams, was_permitted, is_asking) = (self.clone(), true.into(), false.into());
+        let streams = self.clone();
+        let was_permitted = true.into();
+        let is_asking = false.into();
         Ok(Stream(Arc::new(Opened { streams, id, name, resource, verb, was_permitted, is_asking })))
     }
 

@@ -55,8 +55,8 @@ impl Stream {
         convert: F,
     ) -> impl Future<Output = Result<T, StreamError>> + use<T, F> {
         let make = |connection, channel, request| Local::Named { connection, channel, request, named: Box::new(named) };
-        let (stream, request) =
-            (self.clone(), self.check(verb).map(|()| self.port().ask(self.0.id, Duration::ZERO, make)));
+        let stream = self.clone();
+        let request = self.check(verb).map(|()| self.port().ask(self.0.id, Duration::ZERO, make));
         async move {
             match request?.answer().await {
                 Some(ToChannel::Named { answer: NamedAnswer::Unsupported, .. }) => Err(StreamError::Unsupported),
@@ -118,7 +118,8 @@ impl Stream {
         };
         let first = read(self, name.clone());
         async move {
-            let (found, clients) = (first.await?, &stream.0.streams.0.clients);
+            let found = first.await?;
+            let clients = &stream.0.streams.0.clients;
             if clients.indexed_vhost(stream.0.id).is_none() {
                 return Ok(found);
             }
@@ -184,7 +185,8 @@ impl Stream {
         (name, author): (Bytes, Author),
         position: Option<(Offset, Bytes)>,
     ) -> impl Future<Output = Result<(), StreamError>> + use<> {
-        let (clients, id) = (Arc::clone(&self.0.streams.0.clients), self.0.id);
+        let clients = Arc::clone(&self.0.streams.0.clients);
+        let id = self.0.id;
         let is_indexed = clients.indexed_vhost(id).is_some();
         let written = self.update_position((name.clone(), author), Expected::Any, position);
         let indexed = async move {

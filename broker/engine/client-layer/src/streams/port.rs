@@ -106,7 +106,8 @@ impl Port {
     }
 
     pub(super) fn has_room(&self) -> bool {
-        let (state, settings) = (self.answers.state.lock(), &self.clients.settings);
+        let state = self.answers.state.lock();
+        let settings = &self.clients.settings;
         state.unconfirmed_bytes < settings.publish_budget
             && state.unconfirmed_messages < settings.publish_budget_messages as u64
     }
@@ -140,7 +141,8 @@ impl Port {
             (sequence, message)
         });
         let messages = numbered.collect();
-        let (last, unanswered) = (state.last_sequence, state.last_sequence + 1 - first);
+        let last = state.last_sequence;
+        let unanswered = state.last_sequence + 1 - first;
         state.unconfirmed_bytes += bytes;
         state.unconfirmed_messages += unanswered;
         state.appends.insert(last, Append { first, unanswered, bytes, result: Appended::default(), done });
@@ -151,11 +153,13 @@ impl Port {
     /// Sends the request that `make` builds from a connection, a channel and a number. Its answer may take `wait` longer
     /// than usual.
     pub(super) fn ask(&self, queue: QueueId, wait: Duration, make: impl FnOnce(u64, u16, u64) -> Local) -> Request {
-        let (number, (sender, answer)) = (self.clients.next_request_id(), oneshot::channel());
+        let number = self.clients.next_request_id();
+        let (sender, answer) = oneshot::channel();
         self.note_use(queue);
         self.answers.state.lock().requests.insert(number, sender);
         self.clients.broker.submit(vec![(queue, make(self.session.connection, CHANNEL, number))]);
-        let (clients, answers) = (Arc::clone(&self.clients), Arc::clone(&self.answers));
+        let clients = Arc::clone(&self.clients);
+        let answers = Arc::clone(&self.answers);
         let deadline = Instant::now() + wait + clients.settings.queue_timeout;
         Request { clients, answers, place: (queue, self.session.connection), number, deadline, answer }
     }
@@ -166,9 +170,10 @@ impl Port {
         queue: QueueId,
         make: impl FnOnce(ConsumerKey) -> ConsumerSpec,
     ) -> (ConsumerKey, mpsc::UnboundedReceiver<ToChannel>) {
-        let (Session { process, connection, .. }, number) = (self.session, self.clients.next_request_id());
-        let (key, (sender, events)) =
-            (ConsumerKey { process, connection, channel: CHANNEL, number }, mpsc::unbounded_channel());
+        let Session { process, connection, .. } = self.session;
+        let number = self.clients.next_request_id();
+        let key = ConsumerKey { process, connection, channel: CHANNEL, number };
+        let (sender, events) = mpsc::unbounded_channel();
         self.note_use(queue);
         self.answers.state.lock().subscribers.insert(number, sender);
         self.clients
@@ -189,7 +194,8 @@ impl Port {
 
 impl Drop for Port {
     fn drop(&mut self) {
-        let (session, queues) = (self.session, std::mem::take(&mut self.answers.state.lock().queues));
+        let session = self.session;
+        let queues = std::mem::take(&mut self.answers.state.lock().queues);
         let closed = queues.into_queues().map(|(queue, ())| (queue, Local::ChannelClosed { session }));
         self.clients.broker.submit(closed.collect());
         self.clients.broker.unregister(session.connection);
@@ -254,7 +260,8 @@ impl Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        let ((queue, connection), request) = (self.place, self.number);
+        let (queue, connection) = self.place;
+        let request = self.number;
         if self.answers.state.lock().requests.remove(&request).is_some() {
             self.clients.broker.submit(vec![(queue, Local::Withdraw { connection, channel: CHANNEL, request })]);
         }

@@ -32,9 +32,11 @@ impl Stream {
     /// # Errors
     /// [`StreamError::OutOfRange`] if [`Start::Offset`] is outside the stream's bounds.
     pub fn fetch(&self, fetch: Fetch) -> impl Future<Output = Result<Fetched, StreamError>> + use<> {
-        let (from, wait) = (fetch.from, Duration::from_millis(fetch.wait_ms.into()));
+        let from = fetch.from;
+        let wait = Duration::from_millis(fetch.wait_ms.into());
         let make = |connection, channel, request| Local::Fetch { connection, channel, request, fetch };
-        let (stream, request) = (self.clone(), self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make)));
+        let stream = self.clone();
+        let request = self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make));
         async move {
             let mut fetched = match request?.answer().await {
                 Some(ToChannel::Fetched { fetched, .. }) => *fetched,
@@ -89,7 +91,8 @@ impl Stream {
         };
         let fetch = Fetch { max_bytes: 1, wait_ms: wait.as_millis() as u32, isolation, ..Fetch::new(from) };
         let make = |connection, channel, request| Local::Fetch { connection, channel, request, fetch };
-        let (stream, request) = (self.clone(), self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make)));
+        let stream = self.clone();
+        let request = self.check(Verb::Read).map(|()| self.port().ask(self.0.id, wait, make));
         async move {
             match request?.answer().await {
                 Some(ToChannel::Fetched { .. }) => Ok(()),
@@ -141,7 +144,8 @@ impl Reader {
                 }
                 (Err(error), _) => return Err(error),
             };
-            (self.fetch.from, self.is_placed) = (Start::Offset(next), true);
+            self.fetch.from = Start::Offset(next);
+            self.is_placed = true;
             if let Some(fetched) = fetched.filter(|fetched| !fetched.messages.is_empty()) {
                 return Ok(fetched);
             }

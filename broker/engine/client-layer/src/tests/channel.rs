@@ -125,7 +125,8 @@ async fn an_unacknowledged_delivery_times_out_and_is_requeued_by_the_close() {
 async fn the_channels_of_a_connection_share_one_budget() {
     let node = Node::new(Settings::default());
     let client = node.client(&ONE).await;
-    let (ctx, budget) = (&client.connection.context, 4 * Settings::default().transaction_budget);
+    let ctx = &client.connection.context;
+    let budget = 4 * Settings::default().transaction_budget;
     let [mut first, mut second] = <[crate::context::Retained; 2]>::default();
     first.set(ctx, budget).unwrap();
     assert_eq!(second.set(ctx, 1), Err(ChannelError::RetainsTooMuch(budget)));

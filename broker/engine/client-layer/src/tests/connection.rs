@@ -136,7 +136,9 @@ async fn read_to_end(stream: &mut TcpStream) -> String {
 #[tokio::test]
 async fn listeners_of_different_protocols_share_the_registry_and_the_sockets() {
     let node = Node::new(Settings { max_connections: 2, max_handshakes: 0, ..Settings::default() });
-    let (stop, mut streams, mut tasks) = (CancellationToken::new(), Vec::new(), Vec::new());
+    let stop = CancellationToken::new();
+    let mut streams = Vec::new();
+    let mut tasks = Vec::new();
     let connections = TaskTracker::new();
     for protocol in [&ONE, &TWO] {
         let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), None).unwrap();
@@ -234,8 +236,8 @@ async fn timers_that_a_turn_starts_fire_in_order() {
 #[tokio::test]
 async fn busy_queues_do_not_hide_an_alarm() {
     let node = Node::new(Settings::default());
-    let (mut connection, (sender, receiver)) =
-        (node.connect(&ONE).await.unwrap(), warren_broker::delivery::events::channel(None));
+    let mut connection = node.connect(&ONE).await.unwrap();
+    let (sender, receiver) = warren_broker::delivery::events::channel(None);
     connection.context.queue_events = Some(receiver);
     (0..10).for_each(|_| sender.send(Vec::new()));
     assert!(matches!(next_event(&mut connection).await, Event::Queues(_)));

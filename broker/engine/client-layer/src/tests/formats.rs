@@ -21,7 +21,8 @@ impl Client {
     }
 
     fn publish_sections(&mut self, encoded: Vec<u8>) -> Result<bool, ChannelError> {
-        let (source, address) = (Bytes::from(encoded), (ShortStr::from_static(EXCHANGE), ShortStr::default()));
+        let source = Bytes::from(encoded);
+        let address = (ShortStr::from_static(EXCHANGE), ShortStr::default());
         self.publish_any(Amqp10Publish::new(address, &source, &Sections::parse(&source).unwrap(), None))
     }
 
@@ -38,8 +39,10 @@ impl Client {
         let amqp091 =
             Publish { exchange: exchange.clone(), properties, body: body.to_vec().into(), ..Publish::default() };
         let pair = |tag| [name, value].map(|text| [&[tag, text.len() as u8], text.as_bytes()].concat()).concat();
-        let (entry, user_property) = (pair(0xa1), [vec![0x26], pair(0)].concat());
-        let (map, data) = ([0, 0x53, 0x74, 0xc1, entry.len() as u8 + 1, 2], [0, 0x53, 0x75, 0xa0, body.len() as u8]);
+        let entry = pair(0xa1);
+        let user_property = [vec![0x26], pair(0)].concat();
+        let map = [0, 0x53, 0x74, 0xc1, entry.len() as u8 + 1, 2];
+        let data = [0, 0x53, 0x75, 0xa0, body.len() as u8];
         let publication = Publication { topic: "t", properties: &user_property, payload: body, ..Default::default() };
         [
             self.publish_any(amqp091),

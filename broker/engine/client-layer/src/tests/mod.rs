@@ -80,7 +80,8 @@ async fn next_event(connection: &mut Connection) -> Event {
 
 /// A mandatory message for the default exchange.
 fn message(queue: &'static str, body: &'static str) -> Publish {
-    let (routing_key, properties) = (ShortStr::from_static(queue), PropertiesBuilder::default().encode());
+    let routing_key = ShortStr::from_static(queue);
+    let properties = PropertiesBuilder::default().encode();
     Publish { routing_key, properties, body: body.into(), mandatory: true, ..Publish::default() }
 }
 
@@ -150,7 +151,9 @@ impl Client {
                     return Ok(std::mem::take(&mut self.outputs));
                 }
                 let event = next_event(&mut self.connection).await;
-                let (ctx, channel, sink) = (&mut self.connection.context, &mut self.channel, &mut self.outputs);
+                let ctx = &mut self.connection.context;
+                let channel = &mut self.channel;
+                let sink = &mut self.outputs;
                 match event {
                     Event::Queues(events) => {
                         events.into_iter().try_for_each(|(_, event)| channel.on_event(ctx, sink, event))?

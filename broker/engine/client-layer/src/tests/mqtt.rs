@@ -81,7 +81,9 @@ async fn a_direct_subscriber_counts_as_a_route_and_pauses_its_publisher() {
 async fn topic_permissions_apply_to_the_whole_topic_and_to_the_filter_of_a_binding() {
     let node = Node::new(Settings::default());
     let permissions = TopicPermissions::new("guest", "/", r"^x+\.own$", r"^x+\.own$").unwrap();
-    let (user, vhost, exchange) = ("guest".to_owned(), "/".to_owned(), TOPIC.to_string());
+    let user = "guest".to_owned();
+    let vhost = "/".to_owned();
+    let exchange = TOPIC.to_string();
     node.broker.agree(Command::SetTopicPermissions { user, vhost, exchange, permissions });
     let mut client = node.client(&ONE).await;
     let [own, other] = ["own", "other"].map(|last| format!("{}/{last}", "x".repeat(300)));

@@ -25,7 +25,8 @@ use crate::streams::{Expected, Fetch, Isolation, Offset, Start, Stream, StreamEr
 async fn stream(settings: Settings) -> (Node, Streams, Stream) {
     let node = Node::new(settings);
     node.broker.agree(Command::RaiseVersion { to: VERSION });
-    let (access, owner) = (Access::of(Identity::internal("guest"), "/"), Owner { process: PROCESS, connection: 1 });
+    let access = Access::of(Identity::internal("guest"), "/");
+    let owner = Owner { process: PROCESS, connection: 1 };
     let declare = Operations { catalog: &node.broker.catalog(), access: &access, owner }.create_topic(
         "s",
         1,
@@ -70,7 +71,8 @@ async fn is_pending(future: impl Future) -> bool {
 #[tokio::test]
 async fn an_append_gets_its_offset_or_the_reason_for_its_refusal() {
     let (node, _, stream) = stream(Settings { max_message_size: 1_000, ..Settings::default() }).await;
-    let (first, second) = (stream.append(vec![batch("ab"), batch("c")]), stream.append(produced("de", 1, 0, false)));
+    let first = stream.append(vec![batch("ab"), batch("c")]);
+    let second = stream.append(produced("de", 1, 0, false));
     assert_eq!((second.await, first.await), (Ok(Some(Offset(3))), Ok(Some(Offset(0)))));
     assert_eq!(stream.append(produced("de", 1, 0, false)).await, Ok(Some(Offset(3))));
     assert_eq!(stream.append(produced("x", 1, 3, false)).await, Err(StreamError::OutOfOrder));
@@ -91,7 +93,8 @@ async fn a_fetch_returns_whole_batches_within_its_limit_and_waits_at_the_end() {
     let at_end = Fetch { wait_ms: 60_000, ..Fetch::new(Start::Offset(Offset(5))) };
     assert!(is_pending(stream.fetch(at_end.clone())).await);
     assert!(matches!(node.broker.requests().last(), Some((_, Local::Withdraw { .. }))));
-    let (waiting, mut reader) = (stream.fetch(at_end), stream.reader(Fetch::new(Start::Next)));
+    let waiting = stream.fetch(at_end);
+    let mut reader = stream.reader(Fetch::new(Start::Next));
     stream.append(vec![batch("f")]).await.unwrap();
     assert_eq!((waiting.await.unwrap().next, reader.next().await.unwrap().next), (Offset(6), Offset(6)));
     let bounds = stream.truncate(Offset(4)).await.unwrap();

@@ -17,7 +17,8 @@ impl Node {
     }
 
     fn operate<T>(&self, user: &str, operation: impl FnOnce(Operations<'_>) -> T) -> T {
-        let (access, owner) = (Access::of(Identity::internal(user), "/"), Owner { process: PROCESS, connection: 1 });
+        let access = Access::of(Identity::internal(user), "/");
+        let owner = Owner { process: PROCESS, connection: 1 };
         operation(Operations { catalog: &self.broker.catalog(), access: &access, owner })
     }
 

@@ -50,7 +50,8 @@ impl Server {
     /// # Errors
     /// As [`load`].
     pub fn new(config: TlsConfig) -> io::Result<Self> {
-        let (login_from, login_index) = (config.login_from, config.login_index);
+        let login_from = config.login_from;
+        let login_index = config.login_index;
         Ok(Self { settings: Arc::new(load(config)?), login_from, login_index })
     }
 

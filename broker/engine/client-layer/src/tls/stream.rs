@@ -82,7 +82,8 @@ mod tests {
     #[tokio::test]
     async fn output_that_tls_has_buffered_is_sent_without_a_further_write() {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        let (certificate, provider) = (identity.cert.der().clone(), Arc::new(ring::default_provider()));
+        let certificate = identity.cert.der().clone();
+        let provider = Arc::new(ring::default_provider());
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone()).unwrap();
@@ -97,10 +98,12 @@ mod tests {
             TlsAcceptor::from(Arc::new(server)).accept(listener.accept().await.unwrap().0),
             TlsConnector::from(Arc::new(client)).connect("localhost".try_into().unwrap(), outgoing),
         );
-        let (mut socket, mut client) = (split(accepted.unwrap()), client.unwrap());
+        let mut socket = split(accepted.unwrap());
+        let mut client = client.unwrap();
 
         // Writes stop only when both the socket and the buffer of rustls are full.
-        let (chunk, mut written) = (vec![0; 1 << 16], 0);
+        let chunk = vec![0; 1 << 16];
+        let mut written = 0;
         while let Ok(result) = tokio::time::timeout(Duration::from_millis(50), socket.writer.write(&chunk)).await {
             written += result.unwrap();
         }

@@ -18,7 +18,8 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
         let Some(consumer) = holder.consumer.as_mut() else { return };
         let awaited = consumer.awaits_share();
         change(consumer);
-        let (awaits, is_full) = (consumer.awaits_share(), consumer.is_full(holder.held));
+        let awaits = consumer.awaits_share();
+        let is_full = consumer.is_full(holder.held);
         self.awaiting_shares = self.awaiting_shares + u32::from(awaits) - u32::from(awaited);
         if is_full {
             self.leave_rotation(slot);

@@ -135,7 +135,8 @@ impl Groups {
         self.members.at_mut(index).published = GONE;
         self.gone += 1;
         let mut member = self.members.at(index);
-        let (group, mut successor) = (self.by_hash.get_mut(member.group)?, None);
+        let group = self.by_hash.get_mut(member.group)?;
+        let mut successor = None;
         group.len -= 1;
         if group.len == 0 {
             self.by_hash.remove(member.group);
@@ -179,7 +180,8 @@ impl Groups {
             self.gone -= 1;
         }
         if self.gone * 2 > self.members.len() {
-            let (mut before, mut position) = (std::mem::take(&mut self.members), self.base);
+            let mut before = std::mem::take(&mut self.members);
+            let mut position = self.base;
             self.by_hash.for_each_mut(|group| group.len = 0);
             while let Some(member) = before.pop_front() {
                 if let Some(group) = (member.published != GONE).then(|| self.by_hash.get_mut(member.group)).flatten() {

@@ -12,7 +12,8 @@ pub(super) struct Prefix(u8, [u8; PREFIX_BYTES]);
 
 impl Prefix {
     pub(super) fn of(name: &[u8]) -> Self {
-        let (mut bytes, len) = ([0; PREFIX_BYTES], name.len().min(PREFIX_BYTES));
+        let mut bytes = [0; PREFIX_BYTES];
+        let len = name.len().min(PREFIX_BYTES);
         bytes[..len].copy_from_slice(&name[..len]);
         Self(len as u8, bytes)
     }

@@ -56,7 +56,8 @@ impl Table {
             if self.places.len() == self.places.capacity() {
                 self.reindex(self.len() * 3 / 2 + 1);
             }
-            let (place, groups) = (self.groups.len(), &mut self.groups);
+            let place = self.groups.len();
+            let groups = &mut self.groups;
             groups.push_back(new());
             self.places.insert_unique(spread(hash), place as u32, |place| spread(groups.at(*place as usize).hash));
             place

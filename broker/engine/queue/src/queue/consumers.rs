@@ -19,7 +19,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Detaches a consumer, which keeps its messages. Returns false if it was not attached, or is a link of another
     /// site.
     pub fn detach(&mut self, key: &K) -> bool {
-        let (selection, was) = (self.consumers.selection(key), self.consumers.detach(key));
+        let selection = self.consumers.selection(key);
+        let was = self.consumers.detach(key);
         self.release_if_unused(selection);
         if self.open {
             self.consumers.elect_active();

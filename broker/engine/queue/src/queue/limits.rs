@@ -58,7 +58,10 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         if !self.timetable.is_large() {
             return;
         }
-        let (ready, holds, reserved, delayed) = (&self.ready, &self.holds, &self.reserved, &self.delayed);
+        let ready = &self.ready;
+        let holds = &self.holds;
+        let reserved = &self.reserved;
+        let delayed = &self.delayed;
         let is_live = |offset| {
             ready.contains(offset)
                 || holds.contains_key(&offset)
@@ -93,7 +96,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Like [`Self::take_due`], but the due messages that `is_exempt` accepts stay, and lose their due times.
     pub fn take_due_except(&mut self, now: u64, fresh: u64, is_exempt: impl Fn(&Self, u64) -> bool) -> Vec<u64> {
-        let (mut due, examined) = (std::mem::take(&mut self.overdue), self.timetable.take(now));
+        let mut due = std::mem::take(&mut self.overdue);
+        let examined = self.timetable.take(now);
         self.is_behind = examined.len() == MAX_DUE && self.timetable.next().is_some_and(|next| next <= now);
         for offset in examined {
             if is_exempt(self, offset) {
@@ -124,7 +128,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// socket or the end of a pause, so length limits do not drop them. Their bytes are estimated from the mean.
     #[must_use]
     pub fn awaited(&self) -> Volume {
-        let (ready, unblocked) = (self.ready.all(), self.ready.unblocked().len());
+        let ready = self.ready.all();
+        let unblocked = self.ready.unblocked().len();
         let messages = if unblocked == 0 { 0 } else { self.consumers.room(|it| it.is_none(), unblocked) };
         Volume { messages: ready.len(), bytes: ready.body_bytes() }.part(messages)
     }
@@ -222,7 +227,8 @@ mod tests {
             queue.number_consumers_from(epoch << 32);
             queue
         };
-        let (mut old, mut new) = (leader(1), leader(2));
+        let mut old = leader(1);
+        let mut new = leader(2);
         old.open();
         (0..3).for_each(|key| assert_eq!(old.attach(key, Options::default()), Ok(())));
         for key in (0..3).rev() {

@@ -167,7 +167,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
         next: u64,
         inherited: u64,
     ) -> Self {
-        let (mut ready, live) = (Ready::new(next), RangeSet::from_iter(live));
+        let mut ready = Ready::new(next);
+        let live = RangeSet::from_iter(live);
         live.iter().for_each(|range| ready.insert_range(range));
         Self {
             ready,

@@ -124,7 +124,9 @@ impl Reserved {
         if reservation.place != Place::Waiting || site.is_some_and(|site| site != reservation.site) {
             return None;
         }
-        let (site, lane, overdue) = (reservation.site, reservation.lane, reservation.overdue);
+        let site = reservation.site;
+        let lane = reservation.lane;
+        let overdue = reservation.overdue;
         let site = self.site(site);
         site.waiting.remove_one(offset);
         let first = site.unsent.remove_one(offset);

@@ -144,7 +144,8 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     pub fn deliver_selected(&mut self, id: SelectionId, weight: u32, count: u32) -> Option<Delivered<K>> {
         let (offset, _) = self.selection_head(id).filter(|(offset, _)| self.open && *offset < self.watermark)?;
         let slot = self.consumers.front_in(Some(id))?;
-        let (key, lane) = (self.consumers.key(slot)?, self.ready.remove(offset)?);
+        let key = self.consumers.key(slot)?;
+        let lane = self.ready.remove(offset)?;
         self.holds.insert(offset, Hold { slot, weight, count, stage: Stage::Held, lane, overdue: false });
         self.consumers.served(slot, weight);
         let no_ack = self.consumers.is_no_ack(slot);

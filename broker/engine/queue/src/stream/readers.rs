@@ -294,7 +294,8 @@ impl<K: Copy + Eq + Hash> Readers<K> {
 
     /// Determines what a reader waits for, and adds it to the matching list.
     fn wait(&mut self, key: K) {
-        let (window, end) = (self.window, self.end);
+        let window = self.window;
+        let end = self.end;
         let Some(reader) = self.readers.get_mut(&key) else { return };
         if reader.next >= end {
             reader.awaits = Awaits::End;

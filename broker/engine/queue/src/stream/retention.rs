@@ -97,7 +97,9 @@ mod tests {
             later in 0u64..500,
         ) {
             let total: u64 = parts.iter().map(|(_, bytes, _)| bytes).sum();
-            let (mut first, mut before, mut time) = (0, 0, 1_000);
+            let mut first = 0;
+            let mut before = 0;
+            let mut time = 1_000;
             let mut spans = Vec::new();
             for (messages, bytes, gap) in parts {
                 time += gap;

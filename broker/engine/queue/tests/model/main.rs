@@ -152,7 +152,8 @@ proptest! {
                 }
                 Step::Publish(coming) => {
                     for (priority, ttl, body) in coming {
-                        let (due, body) = (ttl.map(|ttl| model.now + u64::from(ttl)), u32::from(body));
+                        let due = ttl.map(|ttl| model.now + u64::from(ttl));
+                        let body = u32::from(body);
                         queue.arrived(Arrival { offset: model.next, priority, due, weight: 10, body });
                         let has_two = model.rules.priorities == Priorities::NormalAndHigh;
                         let lane = priority.min(model.rules.priorities.max_strict() + u8::from(has_two));
@@ -172,7 +173,8 @@ proptest! {
                     let groups = groups.into_iter().filter(|_| model.rules.groups.is_some());
                     for ((o, m), group) in model.messages.range_mut(model.assigned..).zip(groups) {
                         queue.assign_group(*o, group.map(|hash| Membership { hash, name: b"", published: 0 }));
-                        (m.group, model.assigned) = (group, o + 1);
+                        m.group = group;
+                        model.assigned = o + 1;
                     }
                 }
                 Step::Watermark(to) => {
@@ -187,7 +189,8 @@ proptest! {
                 Step::Attach { key, prefetch, no_ack, exclusive, priority } => {
                     let site = site_of(key);
                     // Links always acknowledge, and are never exclusive.
-                    let (exclusive, no_ack) = (exclusive && site.is_none(), no_ack && site.is_none());
+                    let exclusive = exclusive && site.is_none();
+                    let no_ack = no_ack && site.is_none();
                     let asked = Options { prefetch, no_ack, exclusive, priority, site };
                     let exclusive = exclusive && !model.rules.is_quorum;
                     let options = Options { exclusive, ..asked };
@@ -321,7 +324,8 @@ proptest! {
                     prop_assert_eq!(excess, model.take_excess());
                 }
                 Step::Delay(o, pause) => {
-                    let (o, until) = (u64::from(o), pause.map(|pause| model.now + u64::from(pause)));
+                    let o = u64::from(o);
+                    let until = pause.map(|pause| model.now + u64::from(pause));
                     prop_assert_eq!(queue.delay(o, until), model.delay(o, until));
                     prop_assert!(until.is_none() || !queue.is_delayed(o) || queue.next_delay_end().is_some());
                 }
@@ -342,7 +346,8 @@ proptest! {
                 Step::Reserved(o) => {
                     queue.reserved(o.into());
                     if let Some(m) = model.messages.get_mut(&o.into()).filter(|m| m.place == Place::Coming) {
-                        (m.place, m.unsent) = (Place::Waiting, true);
+                        m.place = Place::Waiting;
+                        m.unsent = true;
                     }
                 }
                 Step::DeliverTo(site) => {

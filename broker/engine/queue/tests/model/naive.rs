@@ -214,7 +214,10 @@ impl Model {
     /// The message leaves the queue.
     pub(super) fn leave(&mut self, offset: u64) {
         let m = self.messages.get_mut(&offset).unwrap();
-        (m.place, m.site, m.unsent, m.first) = (Place::Leaving, None, false, false);
+        m.place = Place::Leaving;
+        m.site = None;
+        m.unsent = false;
+        m.first = false;
     }
 
     /// The message is delivered to this consumer or link.
@@ -227,7 +230,9 @@ impl Model {
 
     pub(super) fn hold(&mut self, offset: u64, key: u8) {
         let m = self.messages.get_mut(&offset).unwrap();
-        (m.place, m.first, m.unsent) = (Place::Held(key), m.unsent, false);
+        m.place = Place::Held(key);
+        m.first = m.unsent;
+        m.unsent = false;
     }
 
     /// A link can hold only messages reserved for its own site. The site of a detached link is not known.
@@ -268,7 +273,8 @@ impl Model {
 
     pub(super) fn reserve(&mut self, offset: u64, site: u32) {
         let m = self.messages.get_mut(&offset).unwrap();
-        (m.place, m.site) = (Place::Coming, Some(site));
+        m.place = Place::Coming;
+        m.site = Some(site);
     }
 
     /// Starts to reclaim the messages that wait for a site.
@@ -277,14 +283,16 @@ impl Model {
         let back: Vec<u64> = back.map(|(offset, _)| *offset).collect();
         for offset in &back {
             let m = self.messages.get_mut(offset).unwrap();
-            (m.place, m.unsent) = (Place::Reclaiming, false);
+            m.place = Place::Reclaiming;
+            m.unsent = false;
         }
         back
     }
 
     pub(super) fn reclaim(&mut self, offset: u64) {
         let m = self.messages.get_mut(&offset).unwrap();
-        (m.site, m.first) = (None, false);
+        m.site = None;
+        m.first = false;
         if m.place == Place::Reclaiming {
             self.put_back(offset);
         }

@@ -161,7 +161,8 @@ impl Bodies {
         if is_urgent || (is_due && budget.cached + self.mean <= settings.shard_cache) {
             self.make_plan(predict, is_urgent, log_bytes, budget, settings);
         }
-        let (first, last) = (*self.plan.front()?, *self.plan.back()?);
+        let first = *self.plan.front()?;
+        let last = *self.plan.back()?;
         let wanted = match self.last_read {
             Some((_, index, end)) if first >= end => ReadTarget::Index(index.next(), first),
             Some((start, index, _)) if first >= start => ReadTarget::Index(index, first),
@@ -212,7 +213,8 @@ impl Bodies {
         next.sort_unstable();
         next.dedup();
         *(if is_urgent { &mut self.added.0 } else { &mut self.added.1 }) = next.len();
-        (self.plan, self.taken) = (next.into(), 0);
+        self.plan = next.into();
+        self.taken = 0;
         self.destinations = self.destinations.map(|(missing, _)| (missing, missing.is_some()));
     }
 
@@ -230,11 +232,13 @@ impl Bodies {
         }
         // The sizes of the planned messages were an estimate.
         let limit = self.limit(log_bytes, budget, settings);
-        let (before, mut is_read) = ((self.cache.len(), self.cache.bytes()), false);
+        let before = (self.cache.len(), self.cache.bytes());
+        let mut is_read = false;
         for entry in entries {
             let (Ok(offsets), Ok(position)) = (record::offsets(entry), record::position(entry)) else { break };
             let Some(first) = self.plan.front() else { break };
-            (self.last_read, is_read) = (Some((offsets.start, position.index, offsets.end)), true);
+            self.last_read = Some((offsets.start, position.index, offsets.end));
+            is_read = true;
             if *first < offsets.end {
                 self.read_entry(entry, offsets.end, live, self.cache.bytes() < limit + limit / 4, budget);
             }
@@ -243,7 +247,8 @@ impl Bodies {
             self.mean = if self.mean == 0 { mean } else { (self.mean * 7 + mean) / 8 };
         }
         if !is_read {
-            (self.plan, self.last_read) = (VecDeque::new(), None);
+            self.plan = VecDeque::new();
+            self.last_read = None;
         }
         // A destination that still lacks its message requests it again.
         for (missing, _) in &mut self.destinations {
@@ -260,7 +265,8 @@ impl Bodies {
         // If the plan ends in the middle of a run, the next one would read this entry again.
         let is_run = planned.len() > 1 && planned[planned.len() - 1] - planned[0] < planned.len() as u64;
         let rest_from = planned.last().filter(|_| is_run && self.plan.is_empty()).map_or(u64::MAX, |last| last + 1);
-        let (mut planned, mut slots) = (planned.into_iter().peekable(), Vec::new());
+        let mut planned = planned.into_iter().peekable();
+        let mut slots = Vec::new();
         let decoded = record::rows(entry, |offset, row| {
             while planned.next_if(|planned| *planned < offset.0).is_some() {}
             let is_wanted = planned.peek() == Some(&offset.0) || offset.0 >= rest_from;

@@ -174,7 +174,8 @@ impl Cleaner {
         let exempt =
             parts.find(|(offset, _, time)| *offset >= stable || *time > newest).map_or(0, |(_, bytes, _)| bytes);
         let unclean = size(self.clean.end.max(first));
-        let (clean, dirty) = (size(first).saturating_sub(unclean), unclean.saturating_sub(exempt));
+        let clean = size(first).saturating_sub(unclean);
+        let dirty = unclean.saturating_sub(exempt);
         // By default, both conditions bound the work to a multiple of what is published, or to a low rate.
         let delay = delay(rules, (clean, dirty), settings);
         let since = *self.idle_since.get_or_insert(clock.now);
@@ -202,7 +203,8 @@ impl Cleaner {
         if let Some((expired, _)) = self.tombstones.take_if(|_| expires) {
             // A tombstone is removed only by a pass that has also seen it as a key. Repairs (§5.4) may have brought
             // back older records.
-            (self.expired, self.clean) = (expired, Clean::default());
+            self.expired = expired;
+            self.clean = Clean::default();
         }
         let old_parts = replica.dated_parts(first, clock.wall).take_while(|(.., time)| *time <= newest);
         let aged = old_parts.last().map_or(Offset(0), |(offset, ..)| offset);
@@ -223,7 +225,9 @@ impl Cleaner {
         let pass = Arc::clone(&self.pass.as_ref()?.0);
         if !std::mem::take(&mut self.is_examining) {
             lock(&pass).load(entries, log.replica);
-            let (pass, codec, max_keys) = (Arc::clone(&pass), settings.codec, settings.cleaner_keys);
+            let pass = Arc::clone(&pass);
+            let codec = settings.codec;
+            let max_keys = settings.cleaner_keys;
             let work = move || lock(&pass).examine(codec, max_keys);
             if settings.has_jobs {
                 self.is_examining = true;
@@ -242,7 +246,9 @@ impl Cleaner {
 
     fn end_pass(&mut self, result: Option<Outcome>, log: &Log<'_>, settings: &Settings) {
         let now = log.clock.now;
-        (self.pass, self.written, self.idle_since) = (None, log.replica.writes(), Some(now));
+        self.pass = None;
+        self.written = log.replica.writes();
+        self.idle_since = Some(now);
         self.is_unreported = true;
         self.is_behind = result.as_ref().is_some_and(|result| result.is_full);
         self.remains = result.and_then(|result| Some((result.remains?, result.clean.last))).or(self.remains);

@@ -181,7 +181,8 @@ impl Pass {
         if self.rewrites_from.is_some() && !replica.is_fully_replicated() {
             self.expired = Offset(0);
         }
-        let (state, bounds) = (replica.queue_state(), bounds(replica.queue_state()));
+        let state = replica.queue_state();
+        let bounds = bounds(replica.queue_state());
         self.read = Read {
             entries: entries.to_vec(),
             aborted: aborted_in(entries, state),
@@ -244,7 +245,8 @@ impl Pass {
     fn collect(&mut self, codec: &dyn Codec, max_keys: usize) -> Option<Progress> {
         let mut is_complete = false;
         for entry in &self.read.entries {
-            let (position, offsets) = (record::position(entry).ok()?, record::offsets(entry).ok()?);
+            let position = record::position(entry).ok()?;
+            let offsets = record::offsets(entry).ok()?;
             let end = Offset(offsets.end);
             // A full pass leaves its tombstones to the next one, which begins only if there are further messages.
             self.outcome.is_full = self.offsets.len() >= max_keys && !offsets.is_empty();
@@ -264,10 +266,12 @@ impl Pass {
                     });
                 }
             }
-            (self.next, self.outcome.clean) = (position.index.next(), Clean { last: position, end });
+            self.next = position.index.next();
+            self.outcome.clean = Clean { last: position, end };
         }
         if is_complete || self.next > self.last {
-            (self.next, self.last) = (self.read.oldest, self.outcome.clean.last.index);
+            self.next = self.read.oldest;
+            self.last = self.outcome.clean.last.index;
             self.rewrites_from = Some(self.next);
             if self.next > self.last || self.outcome.clean.end <= self.from {
                 return Some(Progress::Done(self.outcome));
@@ -333,7 +337,8 @@ impl Pass {
             Some(true) => return Edit::Remove,
             Some(false) => {}
         }
-        let (mut removed, mut has_others) = (Vec::new(), false);
+        let mut removed = Vec::new();
+        let mut has_others = false;
         let read = codec.visit_keys(message, &mut |nth, key, is_tombstone| {
             let offset = Offset(first.0 + u64::from(nth));
             let newest = key.and_then(|key| self.offsets.get(&hash(key.iter()))).copied();

@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn acknowledgements_wait_only_while_no_delivery_waits_for_them() {
         let settle = |reason| [ToLeader::Settle { offsets: Vec::new(), reason }];
-        let (ack, window) = (settle(SettleReason::Acked), Window::default());
+        let ack = settle(SettleReason::Acked);
+        let window = Window::default();
         for (prefetch, weight, held, waits) in [
             (Some(10), 100, 4, true),
             (Some(10), 100, 5, false),

@@ -36,7 +36,8 @@ impl QueueClient {
         let Some(consumer) = self.consumers.get_mut(&key.number).filter(|c| !c.cancelled) else { return };
         let number = consumer.spec.flow.map_or(0, |flow| flow.number.wrapping_add(1));
         let flow = *consumer.spec.flow.insert(Flow { number, credit, drain });
-        (consumer.is_drained, self.just_granted) = (false, true);
+        consumer.is_drained = false;
+        self.just_granted = true;
         let received = consumer.received;
         self.send(ToLeader::Flow { consumer: key, received, flow });
     }
@@ -53,7 +54,9 @@ impl QueueClient {
     pub(super) fn drained(&mut self, key: ConsumerKey, number: u32, replies: &mut Replies) {
         let Some(consumer) = self.consumers.get_mut(&key.number) else { return };
         if let Some(flow) = consumer.spec.flow.as_mut().filter(|flow| flow.drain && flow.number == number) {
-            (flow.credit, flow.drain, consumer.is_drained) = (0, false, true);
+            flow.credit = 0;
+            flow.drain = false;
+            consumer.is_drained = true;
             replies.push((key.connection, key.channel, ToChannel::Drained { consumer: key.number }));
         }
     }

@@ -112,7 +112,8 @@ impl QueueClient {
     }
 
     fn hold(&mut self, delivery: &Delivery) {
-        let (key, offset) = (delivery.consumer, delivery.offset.0);
+        let key = delivery.consumer;
+        let offset = delivery.offset.0;
         if let Some(before) = self.held.hold(offset, key, delivery.count).filter(|held| held.state == HeldState::Held) {
             self.outdated.entry(offset).or_default().push(before.key);
         }
@@ -122,7 +123,8 @@ impl QueueClient {
     pub(super) fn record_delivery(&mut self, delivery: &Delivery, prefetch: Option<usize>) {
         self.ack_delay.delivered(self.held.len(), prefetch, delivery.message.weight());
         self.hold(delivery);
-        let (key, held) = (delivery.consumer, &self.held);
+        let key = delivery.consumer;
+        let held = &self.held;
         let mine = |other: ConsumerKey| (other.connection, other.channel) == (key.connection, key.channel);
         let holds = |offset| held.get(offset).is_some_and(|held| mine(held.key));
         self.channels.record_delivery(key, delivery.offset.0, holds);

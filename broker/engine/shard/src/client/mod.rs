@@ -148,7 +148,8 @@ impl QueueClient {
     pub(crate) fn begin(&mut self) {
         self.just_answered.clear();
         self.just_empty.clear();
-        (self.just_detached, self.just_granted) = (false, false);
+        self.just_detached = false;
+        self.just_granted = false;
     }
 
     fn send(&mut self, message: ToLeader) {
@@ -159,14 +160,16 @@ impl QueueClient {
 
     /// The leader is disconnected, or its epoch has ended, so all messages sent to it are void (§6.8).
     pub(crate) fn detach(&mut self) {
-        (self.attached, self.just_detached) = (false, true);
+        self.attached = false;
+        self.just_detached = true;
         self.out.clear();
         self.is_held_up = false;
         self.has_void_publishes = true;
         self.void_reports();
         for consumer in self.consumers.values_mut() {
             consumer.unwritten_before += std::mem::take(&mut consumer.unwritten);
-            (consumer.written, consumer.received) = (0, 0);
+            consumer.written = 0;
+            consumer.received = 0;
         }
     }
 
@@ -326,7 +329,8 @@ impl QueueClient {
             }
             ToEntry::Standing { consumer: key, standing } => {
                 let Some(Consumer { spec, .. }) = self.consumers.get_mut(&key.number) else { return };
-                let (is_active, before) = (standing.activated > 0, std::mem::replace(&mut spec.standing, standing));
+                let is_active = standing.activated > 0;
+                let before = std::mem::replace(&mut spec.standing, standing);
                 let is_watched = spec.flow.is_some() && rules.reports_activity();
                 if is_watched || spec.subscriber().is_some() && before.activated != standing.activated {
                     replies.push((
@@ -409,7 +413,8 @@ impl QueueClient {
         if !self.publishers.has_answers() {
             return;
         }
-        let (attached, out) = (self.attached, &mut self.out);
+        let attached = self.attached;
+        let out = &mut self.out;
         self.publishers.flush(queue, replies, |message| {
             if attached {
                 out.push(message);

@@ -93,7 +93,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_behaves_like_a_map(steps in prop::collection::vec((any::<bool>(), 0..24u64), 0..200)) {
-            let (mut map, mut model) = (OffsetMap::default(), BTreeMap::new());
+            let mut map = OffsetMap::default();
+            let mut model = BTreeMap::new();
             for (value, (inserts, offset)) in steps.into_iter().enumerate() {
                 prop_assert_eq!(map.get_mut(offset), model.get_mut(&offset));
                 if inserts {

@@ -227,7 +227,8 @@ impl Publishers {
     pub(super) fn confirm(&mut self, session: Session, confirms: &[Confirm]) {
         for confirm in confirms {
             self.answer(session, confirm.range(), |answers, publish| {
-                let (first, last) = (publish.sequence, publish.last_sequence());
+                let first = publish.sequence;
+                let last = publish.last_sequence();
                 Confirm { first, last, offset: confirm.offset_of(first) }.append_to(&mut answers.confirmed);
             });
         }

@@ -152,7 +152,8 @@ impl QueueClient {
     }
 
     fn channel_closed(&mut self, session: Session) {
-        let (connection, channel) = (session.connection, session.channel);
+        let connection = session.connection;
+        let channel = session.channel;
         let mine = |key: &ConsumerKey| key.connection == connection && key.channel == channel;
         let had = self.channels.close((connection, channel));
         for number in &had.consumers {

@@ -100,7 +100,8 @@ impl Common {
 
     /// Ends the sessions of processes that have exited or are long gone, and those of silent publishers (§4.8).
     pub(crate) fn expire_sessions(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
-        let (now, linger) = (cluster.now, cluster.settings.session_linger);
+        let now = cluster.now;
+        let linger = cluster.settings.session_linger;
         if self.sessions_checked_at.is_none_or(|at| now.micros_since(at) >= linger / 16) {
             self.sessions_checked_at = Some(now);
             let has_ended = |&Session { process, .. }: &Session| {

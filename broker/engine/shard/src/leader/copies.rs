@@ -43,7 +43,8 @@ pub(crate) fn propose_run(
         }),
         history: time.map(|time| Box::new(History { time, ..History::default() })),
     };
-    let (senders, copies_stream) = (run.iter().map(sender).collect(), matches!(rules.kind, Kind::Stream(_)));
+    let senders = run.iter().map(sender).collect();
+    let copies_stream = matches!(rules.kind, Kind::Stream(_));
     let mut terms = Terms { copies_stream, senders, ..Terms::default() };
     let messages: Vec<_> = run.into_iter().map(|(offset, _, message)| (offset.0 + 1, message)).collect();
     if dedup_keys::is_enabled(rules) {
@@ -71,7 +72,8 @@ pub(super) fn import(from: Process, import: Import, rules: &Rules, log: &mut Log
     if !is_copy || next != import.expected || import.validate().is_err() {
         return;
     }
-    let (mut next, now) = (import.from().0, log.clock.wall);
+    let mut next = import.from().0;
+    let now = log.clock.wall;
     let Import { source, first, end, messages, .. } = import;
     // Retention requires that no message counts as older than an earlier one.
     let mut time = log.queue_state().notes().and_then(Notes::max_timestamp).unwrap_or(0).min(now);

@@ -34,7 +34,8 @@ impl Limits {
         if rules.max_length.or(rules.max_bytes).is_none() || self.exemption == Some(exemption) {
             return;
         }
-        (self.exemption, self.is_measured) = (Some(exemption), false);
+        self.exemption = Some(exemption);
+        self.is_measured = false;
         if rules.supports(Capability::SavedState) {
             log.propose(Proposal::Note(Note::Exemption(exemption)));
         }
@@ -64,7 +65,8 @@ impl Limits {
         }
         if !self.is_measured || next == below {
             let (messages, bytes) = size();
-            (self.size, self.is_measured) = ((self.size.0.max(messages), self.size.1.max(bytes)), next >= below);
+            self.size = (self.size.0.max(messages), self.size.1.max(bytes));
+            self.is_measured = next >= below;
         }
         (max_length.map(|max| max.max(self.size.0)), max_bytes.map(|max| max.max(self.size.1)))
     }

@@ -46,7 +46,8 @@ pub(crate) fn into_queue(
 
 /// Adds the rules of a move to the terms of a stream.
 pub(crate) fn into_stream(terms: &mut Terms, messages: &[(u64, Message)], rules: &Rules, log: &Log<'_>) {
-    let (stream, now) = (rules.stream(), log.clock.wall);
+    let stream = rules.stream();
+    let now = log.clock.wall;
     let mut bytes = live_log_bytes(log) + ENTRY_OVERHEAD;
     terms.refused_from = messages.iter().position(|(_, message)| {
         bytes += (message.weight() + message.envelope.as_bytes().len()) as u64 + MESSAGE_OVERHEAD;

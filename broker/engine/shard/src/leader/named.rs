@@ -213,7 +213,8 @@ fn truncate(before: Offset, state: &QueueState) -> Proposal {
 fn answer(query: NamedRequest, state: &QueueState) -> NamedAnswer {
     let none = Notes::default();
     let notes = state.notes().unwrap_or(&none);
-    let (positions, producers) = (notes.positions(), notes.producers());
+    let positions = notes.positions();
+    let producers = notes.producers();
     let info = |(name, state): (&Bytes, &ProducerState)| ProducerInfo {
         name: name.clone(),
         epoch: state.epoch,

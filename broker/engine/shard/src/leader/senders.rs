@@ -48,7 +48,9 @@ impl Senders {
 
     /// Ends the publishers' sessions that have timed out, and the oldest if there are too many.
     pub(crate) fn end_silent(&mut self, log: &mut Log<'_>, settings: &Settings) {
-        let (now, linger, max) = (log.clock.now, settings.session_linger, settings.publisher_sessions);
+        let now = log.clock.now;
+        let linger = settings.session_linger;
+        let max = settings.publisher_sessions;
         if self.last_check.is_none_or(|at| now.micros_since(at) >= linger / 16) {
             self.last_check = Some(now);
             for inherited in log.queue_state().sessions().origins().filter(|queue| queue.is_session()) {

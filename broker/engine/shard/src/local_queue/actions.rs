@@ -76,7 +76,8 @@ impl LocalQueue {
                     copy.replica.propose(turn.cluster.clock(), proposal, turn.actions);
                 }
                 if let Some(assignment) = &self.assignment {
-                    let (replica, rules) = (&*copy.replica, &self.rules);
+                    let replica = &*copy.replica;
+                    let rules = &self.rules;
                     let common = Common::new(assignment.epoch, Totals::of(replica));
                     self.leading = Some(if let Kind::Stream(StreamRules { max_age, .. }) = rules.kind {
                         LeaderSide::Stream(Box::new(Stream::new(common, replica.last().index, rules, max_age)))
@@ -136,12 +137,14 @@ impl LocalQueue {
     /// Sends the leader's messages to entry nodes. Those for this node are handled immediately.
     pub(super) fn send_to_entry_nodes(&mut self, turn: &mut Turn<'_>) {
         let Some(leading) = self.leading.as_mut().filter(|it| !it.common().outboxes.is_empty()) else { return };
-        let (epoch, released) = (leading.common().epoch, leading.is_released());
+        let epoch = leading.common().epoch;
+        let released = leading.is_released();
         let me = turn.cluster.me;
         let mut here = Vec::new();
         let mut kept = Vec::new();
         let messages = &mut turn.effects.messages;
-        let (queue, rules) = (self.queue, &*self.rules);
+        let queue = self.queue;
+        let rules = &*self.rules;
         let send = |to: Process, mut message| {
             formats::to_entry_node(&mut message, rules);
             if let ToEntry::Refused { partitions, .. } = &mut message {

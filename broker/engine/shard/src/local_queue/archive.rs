@@ -62,7 +62,8 @@ impl LocalQueue {
     }
 
     pub(crate) fn archive_status(&self) -> Option<ArchiveStatus> {
-        let (replica, is_archiving) = (&self.copy()?.replica, self.rules.archive.is_some());
+        let replica = &self.copy()?.replica;
+        let is_archiving = self.rules.archive.is_some();
         let offloaded = replica.offloaded();
         (is_archiving || !offloaded.is_empty()).then(|| {
             let local_bytes = replica.bytes_from(offloaded.end);

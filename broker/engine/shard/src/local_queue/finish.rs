@@ -94,7 +94,9 @@ impl LocalQueue {
             turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
             self.entry_message_now(message, turn);
         }
-        let (queue, me, effects) = (self.queue, turn.cluster.me, &mut *turn.effects);
+        let queue = self.queue;
+        let me = turn.cluster.me;
+        let effects = &mut *turn.effects;
         let mut here = Vec::new();
         let mut send = |epoch, to, message| {
             if to == me.node {

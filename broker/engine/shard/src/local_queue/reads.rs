@@ -194,7 +194,8 @@ impl LocalQueue {
             copy.cleaner = None;
             return;
         };
-        let (cleaner, settings) = (copy.cleaner.get_or_insert_default(), &turn.cluster.settings);
+        let cleaner = copy.cleaner.get_or_insert_default();
+        let settings = &turn.cluster.settings;
         if let (true, Some(LeaderSide::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
             stream.compacted(turn.budget);
         }
@@ -211,7 +212,9 @@ impl LocalQueue {
 
     pub(super) fn read_ahead(&mut self, turn: &mut Turn<'_>) {
         if let (Some(LeaderSide::Stream(stream)), Some(copy)) = (&mut self.leading, &self.copy) {
-            let (queue, reads, pending) = (self.queue, &mut *turn.reads, &mut turn.effects.reads);
+            let queue = self.queue;
+            let reads = &mut *turn.reads;
+            let pending = &mut turn.effects.reads;
             stream.read_log(&copy.replica, |first, max_bytes, outlet| {
                 let read = reads.start((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
                 let request = read.request;

@@ -54,7 +54,8 @@ impl Consumer {
     fn extend(&mut self, partitions: Range<u16>, ctx: &mut Context<'_>) {
         let mut first_shares = BTreeMap::new();
         if self.limit().is_some() {
-            let (prefetch, shares) = (self.spec.prefetch, self.shares_or_new());
+            let prefetch = self.spec.prefetch;
+            let shares = self.shares_or_new();
             partitions.clone().for_each(|partition| shares.add(partition.into(), prefetch, false, false));
         }
         self.held.resize(partitions.end.into(), 0);
@@ -77,7 +78,8 @@ impl Consumer {
 
     /// The shares. If there were none, the partitions deliver without one so far.
     fn shares_or_new(&mut self) -> &mut Shares {
-        let (partitions, prefetch) = (self.partitions(), self.spec.prefetch);
+        let partitions = self.partitions();
+        let prefetch = self.spec.prefetch;
         self.shares.get_or_insert_with(|| {
             let mut shares = Box::<Shares>::default();
             partitions.for_each(|partition| shares.add(partition.into(), prefetch, false, true));
@@ -207,7 +209,8 @@ impl Consumers {
     /// The consumer's share of its channel's prefetch has changed.
     pub(super) fn set_share(&mut self, number: u64, share: Option<Share>, ctx: &mut Context<'_>) {
         let Some(consumer) = self.by_number.get_mut(&number) else { return };
-        (consumer.spec.share, consumer.reported) = (share, None);
+        consumer.spec.share = share;
+        consumer.reported = None;
         if consumer.is_attached && consumer.limit().is_some() {
             consumer.shares_or_new();
             return consumer.rebalance(ctx);

@@ -108,7 +108,8 @@ impl Partitioned {
         ctx: &mut Context<'_>,
     ) {
         self.rules = Arc::clone(&info.rules);
-        let (before, count) = (self.count(), info.rules.partition.count);
+        let before = self.count();
+        let count = info.rules.partition.count;
         if count > before {
             self.members.resize(count.into(), Member::default());
             for (partition, client) in (0..before).filter_map(|partition| Some((partition, client(partition)?))) {

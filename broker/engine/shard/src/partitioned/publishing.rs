@@ -54,16 +54,19 @@ impl Partitioned {
     ) -> Vec<u16> {
         let codec = ctx.settings.codec;
         codec.seal(&mut messages, session.kind != SessionKind::Client);
-        let (count, expected) = (self.count(), messages.len());
+        let count = self.count();
+        let expected = messages.len();
         // Sorted by partition.
         let mut batches: Vec<(u16, Vec<(u64, Message)>)> = Vec::new();
-        let (mut current, mut left) = (0, 0);
+        let mut current = 0;
+        let mut left = 0;
         for (sequence, message) in messages {
             let (partition, capacity) = match affinity(&self.rules, codec, &message) {
                 Some(hash) => (jump_hash(hash, count.into()) as u16, expected.div_ceil(count.into())),
                 None => {
                     if left == 0 {
-                        (current, left) = (self.least_loaded(), RUN);
+                        current = self.least_loaded();
+                        left = RUN;
                     }
                     left -= 1;
                     (current, expected.min(RUN as usize))

@@ -117,7 +117,8 @@ impl Partitioned {
 
     /// All partitions have reported their counts. Returns the answer, unless a second round is needed.
     fn counted(&mut self, id: (ChannelKey, u64), query: &mut Query, ctx: &mut Context<'_>) -> Option<ToChannel> {
-        let (((connection, channel), request), count) = (id, self.count());
+        let ((connection, channel), request) = id;
+        let count = self.count();
         let refuse = |closing| Some(ToChannel::Closed { request, closing });
         match query.goal {
             Goal::Get(_) => {
@@ -145,7 +146,8 @@ impl Partitioned {
         let Some((partition, _)) = query.messages.pop() else {
             return Some(ToChannel::Got { get: key.number, queue: ctx.queue, count: None, found: None });
         };
-        (self.last_get, query.awaited) = (partition, 1);
+        self.last_get = partition;
+        query.awaited = 1;
         ctx.request(partition, Local::Get(key));
         None
     }

@@ -21,7 +21,8 @@ impl Shard {
         // A channel treats a cancelled consumer's messages as requeued, so it must have received all of them.
         let cancellations = |(_, (.., event)): &mut (_, (_, _, _))| matches!(event, ToChannel::Cancelled { .. });
         let cancellations: Vec<_> = self.unmerged.extract_if(.., cancellations).collect();
-        let (now, settings) = (self.cluster.now, &self.cluster.settings);
+        let now = self.cluster.now;
+        let settings = &self.cluster.settings;
         for (partition, (connection, channel, event)) in self.unmerged.drain(..).chain(cancellations) {
             let queue = partition.base();
             let Some(partitioned) = self.partitioned.get_mut(&queue) else { continue };
@@ -42,8 +43,10 @@ impl Shard {
         let Some(partitioned) = self.partitioned.get_mut(&queue.base()) else {
             return self.client_request(queue, ClientRequest::Local(local), effects);
         };
-        let (now, settings) = (self.cluster.now, &self.cluster.settings);
-        let (requests, replies) = (&mut self.to_partitions, &mut effects.replies);
+        let now = self.cluster.now;
+        let settings = &self.cluster.settings;
+        let requests = &mut self.to_partitions;
+        let replies = &mut effects.replies;
         partitioned.request(
             queue.partition(),
             local,
@@ -71,11 +74,13 @@ impl Shard {
         if !info.rules.partition.is_partitioned() {
             return;
         }
-        let (queue, queues) = (info.queue.base(), &self.queues);
+        let queue = info.queue.base();
+        let queues = &self.queues;
         let client = |partition| queues.get(&queue.with_partition(partition)).and_then(LocalQueue::client);
         let partitioned =
             self.partitioned.entry(queue).or_insert_with(|| Partitioned::new(info.rules.clone(), client(0)));
-        let (now, settings) = (self.cluster.now, &self.cluster.settings);
+        let now = self.cluster.now;
+        let settings = &self.cluster.settings;
         let mut ctx =
             Context { queue, now, settings, requests: &mut self.to_partitions, replies: &mut effects.replies };
         partitioned.assigned(info, self.cluster.me.node, client, &mut ctx);

@@ -55,7 +55,8 @@ fn elected(nth: u64) -> Input {
 }
 
 fn consume(number: u64, cancel_on_failover: bool, no_ack: bool) -> Input {
-    let (key, tag) = (key(number), Bytes::new());
+    let key = key(number);
+    let tag = Bytes::new();
     let spec = ConsumerSpec { tag, no_ack, ..ConsumerSpec::new(key) };
     Input::Local(QUEUE, Local::Consume { spec: Box::new(spec), cancel_on_failover })
 }
@@ -101,7 +102,9 @@ fn an_outdated_return_takes_nothing_from_the_present_holder() {
 /// marked as redelivered.
 #[test]
 fn a_withdrawn_delivery_that_was_claimed_meanwhile_is_returned() {
-    let (mut shard, mut effects, now) = (node(&[1]), Effects::default(), Moment(1_000_000));
+    let mut shard = node(&[1]);
+    let mut effects = Effects::default();
+    let now = Moment(1_000_000);
     shard.turn(Clock { now, wall: 1_000 }, [delivered(1, 0), elected(2)], &mut effects);
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);
@@ -175,7 +178,8 @@ fn a_consumer_with_cancel_on_failover_is_cancelled_by_a_failover() {
 }
 
 fn delivered_offset(offset: u64) -> Input {
-    let (offset, message) = (Offset(offset), Message::default());
+    let offset = Offset(offset);
+    let message = Message::default();
     let delivery = Delivery { consumer: key(1), offset, count: 0, redelivered: false, reservation: None, message };
     from_leader(ToEntry::Deliver { deliveries: vec![delivery], floor: Offset(0) })
 }
@@ -183,7 +187,8 @@ fn delivered_offset(offset: u64) -> Input {
 #[test]
 fn a_delivery_whose_lease_expires_is_not_overtaken_by_those_in_flight() {
     let mut shard = node(&[1]);
-    let (mut effects, now) = (Effects::default(), Moment(1_000_000));
+    let mut effects = Effects::default();
+    let now = Moment(1_000_000);
     shard.turn(Clock { now, wall: 1_000 }, [delivered_offset(0), delivered_offset(1)], &mut effects);
     shard.lease_lost(now, &mut effects);
     assert_eq!(effects.replies, []);

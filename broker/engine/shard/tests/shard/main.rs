@@ -32,7 +32,8 @@ fn queue_info(leader: Process, epoch: u64, version: u64, rules: &Rules) -> Queue
         predecessor: (epoch > 1).then_some(leader),
         ..Assignment::default()
     });
-    let (witnesses, rules) = (Default::default(), Arc::new(rules.clone()));
+    let witnesses = Default::default();
+    let rules = Arc::new(rules.clone());
     QueueInfo {
         queue: QUEUE,
         assignment,
@@ -54,8 +55,10 @@ fn offloading() -> Rules {
 /// The archiver's report that it has uploaded all committed entries.
 fn uploaded(shard: &warren_shard::Shard) -> Input {
     let progress = shard.archive_progress(QUEUE).unwrap();
-    let (first, last) = (progress.unarchived.start, shard.replica(QUEUE).unwrap().queue_state().applied());
-    let (writer, bytes) = (WriterId { cluster: 1, nonce: progress.epoch.0 }, progress.unarchived_bytes);
+    let first = progress.unarchived.start;
+    let last = shard.replica(QUEUE).unwrap().queue_state().applied();
+    let writer = WriterId { cluster: 1, nonce: progress.epoch.0 };
+    let bytes = progress.unarchived_bytes;
     Input::Archive(QUEUE, progress.epoch, Change::Uploaded { writer, first, last, time: 1, bytes })
 }
 

@@ -136,7 +136,8 @@ impl Node {
 
     /// Reads like the store: consecutive entries, including the one that exceeds `max_bytes`.
     fn entries(&self, first: u64, max_bytes: usize) -> Vec<Bytes> {
-        let (mut bytes, mut expected) = (0, first);
+        let mut bytes = 0;
+        let mut expected = first;
         let mut entries = Vec::new();
         for (index, entry) in self.log.range(first..) {
             let is_next = *index == expected || record::covers(entry, Index(expected));
@@ -177,7 +178,8 @@ impl Node {
 
     /// The offsets of all messages, as fetches of `max_bytes` return them.
     fn fetch_all(&mut self, max_bytes: u32) -> Vec<u64> {
-        let (mut offsets, mut from) = (Vec::new(), Start::First);
+        let mut offsets = Vec::new();
+        let mut from = Start::First;
         while let Some(fetched) =
             self.fetch(Fetch { max_bytes, ..Fetch::new(from) }).filter(|it| !it.messages.is_empty())
         {

@@ -83,7 +83,8 @@ impl Sink for Encoder<'_> {
             }
             Reply::QueueDeclared { name, messages, consumers } => {
                 name.clone_into(&mut self.replies.last_queue);
-                let (queue, message_count) = (ShortStr::truncated(name), saturated(messages));
+                let queue = ShortStr::truncated(name);
+                let message_count = saturated(messages);
                 self.send_unless_nowait(&queue::DeclareOk { queue, message_count, consumer_count: consumers });
             }
             Reply::Purged(messages) => self.send_unless_nowait(&queue::PurgeOk { message_count: saturated(messages) }),

@@ -48,7 +48,8 @@ struct Call<'a> {
 
 impl Channel {
     pub(crate) fn open(ctx: &mut Context, out: &mut Output, number: u16) -> Result<Self, LimitError> {
-        let (mut inner, mut replies) = (shared::Channel::open(ctx, number)?, Replies::new(number));
+        let mut inner = shared::Channel::open(ctx, number)?;
+        let mut replies = Replies::new(number);
         inner.set_consumer_prefetch(ctx.settings().default_prefetch);
         let limit = ctx.settings().default_channel_prefetch;
         if limit > 0 && !ctx.broker().catalog().denies(DeprecatedFeature::GlobalQos) {

@@ -11,7 +11,8 @@ use crate::fault::Fault;
 
 impl Call<'_> {
     pub(super) fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<(), Fault> {
-        let (vhost, name) = (self.ctx.info().vhost.clone(), exchange_name(declare.exchange.as_str())?);
+        let vhost = self.ctx.info().vhost.clone();
+        let name = exchange_name(declare.exchange.as_str())?;
         if declare.passive {
             return self.change(declare.nowait, exchange::DeclareOk, |operations| {
                 operations.check_passive(&operations.access.exchange(&name))?;
@@ -57,7 +58,8 @@ impl Call<'_> {
 
     pub(super) fn declare_queue(&mut self, declare: &queue::Declare) -> Result<(), Fault> {
         let queue::Declare { passive, durable, exclusive, auto_delete, nowait, .. } = *declare;
-        let (name, arguments) = (queue_name(declare.queue.as_str()), from_wire(&declare.arguments));
+        let name = queue_name(declare.queue.as_str());
+        let arguments = from_wire(&declare.arguments);
         self.sink.replies.nowait = nowait;
         Ok(self.inner.declare_queue(self.ctx, Declare { name, passive, durable, exclusive, auto_delete, arguments })?)
     }
@@ -129,7 +131,8 @@ fn restrict_conditions(operations: Operations<'_>, delete: &mut Delete) -> Resul
     let found = operations.queue(&delete.name, Some(Verb::Configure)).ok();
     let Some(queue) = found.and_then(|queue| operations.catalog.queue(queue)) else { return Ok(()) };
     if queue.is_stream() {
-        (delete.if_unused, delete.if_empty) = (false, false);
+        delete.if_unused = false;
+        delete.if_empty = false;
     } else if !queue.is_classic() {
         let flag = if delete.if_unused { "if-unused" } else { "if-empty" };
         return Err(OperationError::NotSupported(format!(

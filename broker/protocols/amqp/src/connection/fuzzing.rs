@@ -116,7 +116,8 @@ fn valid_and_corrupt_commands_leak_nothing() {
     if let Some(seed) = from_env("WARREN_SEED") {
         return run(seed);
     }
-    let (until, first) = (Instant::now() + seconds, rand::rng().random::<u32>().into());
+    let until = Instant::now() + seconds;
+    let first = rand::rng().random::<u32>().into();
     let mut seed: u64 = first;
     while Instant::now() < until {
         run(seed);

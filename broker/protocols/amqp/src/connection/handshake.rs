@@ -108,7 +108,8 @@ pub(super) async fn negotiate(
         Method::ConnectionOpen(open) => open,
         other => return Err(unexpected(&other, "opening")),
     };
-    let (client, visitor) = (client_name(&properties), is_link(&properties).then_some(Visitor { drained }));
+    let client = client_name(&properties);
+    let visitor = is_link(&properties).then_some(Visitor { drained });
     let opened = handshake.open(login, Open { vhost: open.virtual_host.as_str(), properties, tuning, visitor }).await;
     let connection = opened.map_err(|error| Fault::from(error).in_method(connection::Open::ID))?;
     let info = connection.context.info();
@@ -165,7 +166,8 @@ fn certificate_user(handshake: &Handshake) -> Option<&str> {
 
 /// The `connection.start` for this client, and whether it announces that this site is drained.
 fn start(server: &AmqpServer, handshake: &Handshake) -> (connection::Start, bool) {
-    let (broker, cluster) = (handshake.clients().broker(), &handshake.clients().settings().cluster_name);
+    let broker = handshake.clients().broker();
+    let cluster = &handshake.clients().settings().cluster_name;
     let drained = !sites::drained(&broker.catalog()).is_empty();
     let features = {
         let catalog = broker.catalog();

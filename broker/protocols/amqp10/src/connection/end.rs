@@ -26,7 +26,8 @@ impl Client {
     pub(super) async fn close(self: Box<Self>, driver: Driver, end: End) {
         let Self { mut wire, connection, sessions, .. } = *self;
         let timeout = connection.context.settings().close_timeout;
-        let (mut open, mut closing) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut closing = Vec::new();
         sessions.into_values().for_each(|session| session.into_channels(&mut open, &mut closing));
         let mut connection = connection.close(open, closing);
         connection.wait_for_queues().await;

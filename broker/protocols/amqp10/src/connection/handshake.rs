@@ -103,7 +103,8 @@ async fn authenticate(
     let offered = sasl::Mechanisms { mechanisms: settings.mechanisms.iter().copied().filter(is_usable).collect() };
     wire.out.frames.sasl(&offered);
     let Ok(Body::SaslInit(init)) = wire.next_body(driver).await? else { return Err(Failed) };
-    let (mechanism, mut response) = (init.mechanism.0, init.initial_response);
+    let mechanism = init.mechanism.0;
+    let mut response = init.initial_response;
     if response.is_none() && mechanism == "PLAIN" {
         wire.out.frames.sasl(&sasl::Challenge::default());
         let Ok(Body::SaslResponse(answer)) = wire.next_body(driver).await? else { return Err(Failed) };
@@ -175,7 +176,8 @@ fn client_properties(open: &Open) -> FieldTable {
 }
 
 fn own_open(settings: &Settings, handshake: &Handshake) -> Open {
-    let (clients, Tuning { channel_max, frame_max, heartbeat }) = (handshake.clients(), settings.tuning);
+    let clients = handshake.clients();
+    let Tuning { channel_max, frame_max, heartbeat } = settings.tuning;
     let node = node_name(clients.broker());
     Open {
         max_frame_size: Some(frame_max),

@@ -97,7 +97,8 @@ impl Consumer {
     }
 
     pub(super) fn report(&self, report: &mut LinkReport) {
-        (report.delivery_count, report.credit) = (self.delivery_count, self.credit);
+        report.delivery_count = self.delivery_count;
+        report.credit = self.credit;
         report.max_message_size = Some(self.max_size).filter(|size| *size < u64::MAX);
         report.queue = self.queue.clone().unwrap_or_default();
     }
@@ -138,7 +139,8 @@ impl Consumer {
 
     /// Enables the annotations of the node's interceptors.
     pub(super) fn intercept(&mut self, interceptors: &Interceptors) {
-        (self.adds_received_time, self.adds_sent_time) = (interceptors.timestamp.is_some(), interceptors.sent_time);
+        self.adds_received_time = interceptors.timestamp.is_some();
+        self.adds_sent_time = interceptors.sent_time;
     }
 
     #[inline]
@@ -215,7 +217,8 @@ impl Consumer {
 
     #[inline]
     fn count(&mut self, transport: &Transport) {
-        (self.credit, self.delivery_count) = (self.credit.saturating_sub(1), self.delivery_count.wrapping_add(1));
+        self.credit = self.credit.saturating_sub(1);
+        self.delivery_count = self.delivery_count.wrapping_add(1);
         self.last_delivery = transport.deliveries() + 1;
     }
 }

@@ -133,7 +133,8 @@ impl Coordinator {
                 }
                 Stage::Publishing => {
                     self.stage = Stage::Settling;
-                    let (work, mut completed) = (turn.shared.transactions.remove(txn_id), None);
+                    let work = turn.shared.transactions.remove(txn_id);
+                    let mut completed = None;
                     let (ctx, mut sink) = Encoder::split(turn, &mut completed);
                     channel.end_transaction(ctx, &mut sink, work, !fail && self.failure.is_none())?;
                 }

@@ -31,7 +31,8 @@ enum Applied {
 /// Returns the consumer arguments for the filters, and removes the unknown filters. The client learns from the node's
 /// attach which of them remain (part 3.5.3). A known filter that is invalid fails the attach.
 pub(super) fn apply(filters: &mut Fields) -> Result<Vec<(&'static str, Field)>, Fault> {
-    let (mut arguments, mut conditions) = (Vec::new(), Vec::new());
+    let mut arguments = Vec::new();
+    let mut conditions = Vec::new();
     for (name, filter) in std::mem::take(&mut filters.0) {
         let invalid = |why| Fault::link(condition::INVALID_FIELD, format_args!("invalid filter '{name}': {why}"));
         match read(&name, filter.value()).map_err(invalid)? {

@@ -57,13 +57,15 @@ impl Inbound {
     }
 
     pub(super) fn report(&self, report: &mut LinkReport) {
-        (report.delivery_count, report.credit) = (self.delivery_count, self.credit);
+        report.delivery_count = self.delivery_count;
+        report.credit = self.credit;
         report.max_message_size = Some(self.max_size);
     }
 
     /// Replaces the client's credit.
     pub(crate) fn grant(&mut self, turn: &mut Turn<'_>, credit: u32) {
-        (self.credit, self.allowed) = (credit, self.allowed.max(credit));
+        self.credit = credit;
+        self.allowed = self.allowed.max(credit);
         self.send_flow(turn);
     }
 
@@ -125,7 +127,8 @@ impl Inbound {
     fn begin(&mut self, id: Option<u32>, format: Option<u32>, size: usize) -> Result<u32, Fault> {
         let exceeded = || Fault::link(condition::TRANSFER_LIMIT_EXCEEDED, "the link has no credit");
         self.allowed = self.allowed.checked_sub(1).ok_or_else(exceeded)?;
-        (self.credit, self.delivery_count) = (self.credit.saturating_sub(1), self.delivery_count.wrapping_add(1));
+        self.credit = self.credit.saturating_sub(1);
+        self.delivery_count = self.delivery_count.wrapping_add(1);
         if let Some(format @ 1..) = format {
             return Err(Fault::link(
                 condition::NOT_IMPLEMENTED,

@@ -133,18 +133,21 @@ impl Link {
 
     /// Changes `source` to what the node provides.
     fn plan_consumer(&mut self, turn: &Turn<'_>, attach: &Attach, source: &mut Source) -> Result<Role, Fault> {
-        (source.default_outcome, source.outcomes) = (Some(DeliveryState::Released), Symbols::from_iter(OUTCOMES));
+        source.default_outcome = Some(DeliveryState::Released);
+        source.outcomes = Symbols::from_iter(OUTCOMES);
         if source.dynamic && source.capabilities.contains(VOLATILE_QUEUE) {
             source.filter.0.clear();
             self.steps.push_back(Step::ConsumeReplies);
             return Ok(Role::Consumer(Consumer::new(attach, Kind::Replies)));
         }
-        let (marked, mut consumer) = (jms::Kind::of_terminus(&source.capabilities), Consumer::new(attach, Kind::Queue));
+        let marked = jms::Kind::of_terminus(&source.capabilities);
+        let mut consumer = Consumer::new(attach, Kind::Queue);
         let no_local = subscriptions::take_no_local(&mut source.filter);
         if !source.filter.0.is_empty() && turn.ctx.broker().catalog().denies(DeprecatedFeature::AmqpFilterSetBug) {
             source.filter.0.retain(|(_, filter)| matches!(filter.value(), Value::Described(_)));
         }
-        let (mut arguments, mut exclusive) = (filters::apply(&mut source.filter)?, false);
+        let mut arguments = filters::apply(&mut source.filter)?;
+        let mut exclusive = false;
         let address = source.address.as_deref().unwrap_or_default();
         let destination = (!source.dynamic).then(|| turn.resolve(address, marked)).transpose()?;
         let (kind, missing_binding) =
@@ -179,7 +182,8 @@ impl Link {
                 return Err(Fault::link(condition::INVALID_FIELD, format_args!("invalid source address '{address}'")));
             }
         }
-        (consumer.is_jms, consumer.is_settled) = (marked.is_some(), consumer.is_settled || consumer.is_browser);
+        consumer.is_jms = marked.is_some();
+        consumer.is_settled = consumer.is_settled || consumer.is_browser;
         if consumer.is_browser {
             arguments.push(("x-browse", Field::Bool(true)));
         } else if consumer.is_jms {

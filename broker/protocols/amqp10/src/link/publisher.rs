@@ -229,8 +229,8 @@ impl PublishingLink {
         // An error concerns one message, unless the link's target is gone or forbidden. A client that expects no outcome
         // can learn of it only from a detach.
         let has_target_error = |condition| self.address.is_some() && fault.error.condition.0 == condition;
-        let (is_gone, is_forbidden) =
-            (has_target_error(condition::NOT_FOUND), has_target_error(condition::UNAUTHORIZED_ACCESS));
+        let is_gone = has_target_error(condition::NOT_FOUND);
+        let is_forbidden = has_target_error(condition::UNAUTHORIZED_ACCESS);
         let Some(id) = id else { return Err(fault) };
         let outcome = match is_gone && received.state.is_none() {
             true => DeliveryState::Released,
@@ -258,7 +258,9 @@ impl PublishingLink {
         if let Some(literal) = &self.literal {
             let Destination { address, kind, is_literal, .. } = turn.resolve(literal, self.kind)?;
             if !is_literal {
-                (self.address, self.kind, self.literal) = (Some(address), kind, None);
+                self.address = Some(address);
+                self.kind = kind;
+                self.literal = None;
             }
         }
         let (address, kind) = match &self.address {
@@ -321,8 +323,8 @@ fn resolve<'a>(
     sections: &Sections<'_>,
 ) -> Result<&'a Destination, Fault> {
     let missing = || Fault::link(condition::PRECONDITION_FAILED, "anonymous terminus requires 'to' address to be set");
-    let (to, kind) =
-        (sections.properties.field(property::TO).as_str().ok_or_else(missing)?, jms::Kind::of_message(sections));
+    let to = sections.properties.field(property::TO).as_str().ok_or_else(missing)?;
+    let kind = jms::Kind::of_message(sections);
     let known = match last.take().filter(|known| known.0 == to.as_bytes() && known.1 == kind && !known.2.is_literal) {
         Some(known) => known,
         None => {

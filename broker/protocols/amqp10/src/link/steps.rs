@@ -107,7 +107,8 @@ impl Link {
     }
 
     fn start(&mut self, turn: &mut Turn<'_>, step: Step) -> Result<(), ChannelError> {
-        let (name, tag) = (self.queue.clone(), ShortStr::truncated(&self.name));
+        let name = self.queue.clone();
+        let tag = ShortStr::truncated(&self.name);
         let no_ack = matches!(&self.role, Role::Consumer(consumer) if consumer.is_browser);
         if let (Step::Consume { .. }, Role::Consumer(consumer)) = (&step, &mut self.role) {
             consumer.queue = Some(name.clone());

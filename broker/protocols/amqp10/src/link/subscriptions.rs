@@ -54,7 +54,8 @@ impl Link {
         arguments: &mut Vec<(&'static str, Field)>,
         is_no_local: bool,
     ) -> Result<bool, Fault> {
-        let (is_durable, is_shared) = (source.durable.is_some_and(|it| it > 0), source.capabilities.contains(SHARED));
+        let is_durable = source.durable.is_some_and(|it| it > 0);
+        let is_shared = source.capabilities.contains(SHARED);
         let is_named = is_durable || is_shared;
         if is_named {
             self.queue = queue_name(turn, attach, &source.capabilities, is_durable)?;

@@ -56,7 +56,8 @@ impl Window {
     pub(super) fn next_credit(&self, credit: u32, unconfirmed: Amount, share: Amount) -> Option<u32> {
         // The first message may have any size. Its arrival opens the window, without waiting for its queue.
         let Some(size) = self.average_size.map(|size| size + OVERHEAD) else { return (credit == 0).then_some(1) };
-        let (credit, window) = (credit as usize, share.bytes.div_ceil(size).min(share.messages));
+        let credit = credit as usize;
+        let window = share.bytes.div_ceil(size).min(share.messages);
         let by_bytes = share.bytes.saturating_sub(unconfirmed.bytes).div_ceil(size);
         let available = share.messages.saturating_sub(unconfirmed.messages).min(by_bytes);
         // Credit changes in large steps, which saves frames.
@@ -74,8 +75,9 @@ mod tests {
 
     /// The bytes that a client sends to a stalled queue, if it sees each change of its credit `lag` messages late.
     fn stalled(sizes: impl Fn(usize) -> usize, lag: usize) -> usize {
-        let (mut window, mut sent, share) =
-            (Window::default(), Amount::default(), Amount::share(&Settings::default(), 1));
+        let mut window = Window::default();
+        let mut sent = Amount::default();
+        let share = Amount::share(&Settings::default(), 1);
         let mut limits = Vec::<usize>::new();
         loop {
             let credit = limits.last().map_or(0, |limit| limit.saturating_sub(sent.messages)) as u32;

@@ -39,7 +39,8 @@ impl Response {
 
     /// The message that answers the request with this ID.
     pub(super) fn encode(&self, id: &Encoded) -> Bytes {
-        let (mut out, null) = (BytesMut::new(), &Value::Null);
+        let mut out = BytesMut::new();
+        let null = &Value::Null;
         encode::descriptor(&mut out, section::PROPERTIES);
         encode::fields(&mut out, &[null, null, null, &self.status.to_string(), null, id]);
         encode::descriptor(&mut out, section::APPLICATION_PROPERTIES);
@@ -65,7 +66,8 @@ fn arguments(arguments: &Arguments) -> Encoded {
 }
 
 fn queue(ctx: &Context, name: &str, messages: u64, consumers: u32) -> Encoded {
-    let (catalog, vhost) = (ctx.broker().catalog(), &ctx.info().vhost);
+    let catalog = ctx.broker().catalog();
+    let vhost = &ctx.info().vhost;
     // The address of a direct reply-to consumer is not in the catalog.
     let queue = catalog.queue_named(vhost, name).ok().map(|(_, queue)| queue);
     let node_name = |node| Some(catalog.node(node)?.name.clone());

@@ -62,7 +62,8 @@ impl Closing {
 
 impl Session {
     pub(super) fn attach(&mut self, ctx: &mut Context, shared: &mut Shared, attach: Attach) -> Result<(), Fault> {
-        let (handle, max) = (attach.handle, self.handle_max);
+        let handle = attach.handle;
+        let max = self.handle_max;
         if handle > max {
             let text = format_args!("link handle value ({handle}) exceeds maximum link handle value ({max})");
             return Err(Fault::connection(condition::FRAMING_ERROR, text));
@@ -163,14 +164,16 @@ impl Session {
         });
         let missing =
             || Fault::session(condition::PRECONDITION_FAILED, format_args!("link pair '{name}' is half open"));
-        let (paired, turn) = (paired.ok_or_else(missing)?, &mut Turn { ctx, shared, transport: &mut self.transport });
+        let paired = paired.ok_or_else(missing)?;
+        let turn = &mut Turn { ctx, shared, transport: &mut self.transport };
         responses.into_iter().try_for_each(|response| paired.respond(turn, response))
     }
 
     #[cold]
     fn close_link(&mut self, ctx: &mut Context, shared: &mut Shared, handle: u32, error: Option<Box<Error>>) {
         let Some(Slot::Open(link)) = self.links.remove(&handle) else { return };
-        let (number, requested) = (link.number(), link.requested_detach());
+        let number = link.number();
+        let requested = link.requested_detach();
         let channel = link.close(&mut Turn { ctx, shared, transport: &mut self.transport });
         self.transport.flush(&mut shared.frames);
         self.transport.forget(&mut shared.frames, handle);
@@ -189,7 +192,8 @@ impl Session {
         if self.ending.is_some() {
             return;
         }
-        let (closed, error) = (link.requested.unwrap_or(true), link.error.map(|error| *error));
+        let closed = link.requested.unwrap_or(true);
+        let error = link.error.map(|error| *error);
         shared.frames.frame(self.transport.channel, &Detach { handle, closed, error });
         if link.requested.is_none() {
             self.links.insert(handle, Slot::AwaitingDetach);

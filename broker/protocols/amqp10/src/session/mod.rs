@@ -92,7 +92,8 @@ impl Session {
             _ if self.ending.is_some() => Ok(()),
             Body::Transfer(transfer, payload) => {
                 self.transport.on_transfer(&mut shared.frames);
-                let (handle, transaction) = (transfer.handle, transactions::id_of(transfer.state.as_ref()).cloned());
+                let handle = transfer.handle;
+                let transaction = transactions::id_of(transfer.state.as_ref()).cloned();
                 let result =
                     self.with_link(ctx, shared, handle, |link, turn| link.on_transfer(turn, transfer, payload));
                 if let Some(id) = transaction.filter(|_| self.links.get(&handle).and_then(Slot::as_open).is_none()) {

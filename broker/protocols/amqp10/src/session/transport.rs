@@ -285,7 +285,8 @@ impl Transport {
         // IDs are serial numbers, so each is the nearest one to the next ID.
         let next = self.next_delivery_id;
         let extend = |id: u32| next.saturating_add_signed(id.wrapping_sub(next as u32).cast_signed().into());
-        let (first, last) = (extend(first), extend(last));
+        let first = extend(first);
+        let last = extend(last);
         let start = self.unsettled.partition_point(|delivery| delivery.id < first);
         let end = self.unsettled.partition_point(|delivery| delivery.id <= last).max(start);
         (self.unsettled.drain(start..end).collect(), start == 0)

@@ -102,7 +102,8 @@ fn cipher(secret: &hmac::Key, id: &str) -> Option<(LessSafeKey, Nonce)> {
 }
 
 fn seal(secret: &hmac::Key, id: &str, password: &str) -> Option<String> {
-    let ((key, nonce), mut bytes) = (cipher(secret, id)?, password.as_bytes().to_vec());
+    let (key, nonce) = cipher(secret, id)?;
+    let mut bytes = password.as_bytes().to_vec();
     key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).ok()?;
     Some(URL_SAFE_NO_PAD.encode(bytes))
 }
@@ -130,8 +131,10 @@ impl Session {
     fn read(catalog: &State, secret: &hmac::Key, token: &str) -> Option<Self> {
         let (text, tag) = token.rsplit_once('.')?;
         let mut parts = text.split('.');
-        let (since, seen): (u64, u64) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        let (id, user) = (parts.next()?.to_owned(), parts.next()?);
+        let since: u64 = parts.next()?.parse().ok()?;
+        let seen: u64 = parts.next()?.parse().ok()?;
+        let id = parts.next()?.to_owned();
+        let user = parts.next()?;
         let user = String::from_utf8(URL_SAFE_NO_PAD.decode(user).ok()?).ok()?;
         let session = Self { user, id, since, seen, sealed: parts.next().map(str::to_owned) };
         hmac::verify(secret, &session.signed(catalog, text)?, &URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
@@ -232,7 +235,8 @@ pub(crate) async fn end(api: Api, parts: Parts) -> ApiResult {
         // Another node may have removed it.
         let _ = api.cluster.propose("", Command::ClearParameter { key }).await;
     }
-    let (key, value) = (key(&format!("ended {}", session.id)), (session.since + MAX_LIFETIME_SECONDS).to_string());
+    let key = key(&format!("ended {}", session.id));
+    let value = (session.since + MAX_LIFETIME_SECONDS).to_string();
     api.cluster.propose("", Command::SetParameter { key, value }).await?;
     let cookie = name.and_then(|name| cookie(&name, "; Max-Age=0", &parts.headers));
     Ok((StatusCode::NO_CONTENT, cookie.map(|cookie| [(header::SET_COOKIE, cookie)]), ()).into_response())

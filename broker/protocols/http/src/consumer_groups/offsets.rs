@@ -180,7 +180,8 @@ async fn each<T, F: Future<Output = Result<T, StreamError>>>(
 
 /// The offset that a target means in this stream.
 fn resolve(stream: &Stream, to: ResetTarget) -> impl Future<Output = Result<Offset, StreamError>> + use<> {
-    let (bounds, stream) = (stream.bounds(), stream.clone());
+    let bounds = stream.bounds();
+    let stream = stream.clone();
     async move {
         let bounds = bounds.await?;
         Ok(match to {

@@ -64,7 +64,8 @@ impl Report {
         filter: &Filter,
     ) -> Self {
         let connections = registry.reports(&|it| it.protocol.name == STREAM && filter.vhosts.contains(&it.vhost));
-        let (me, live) = (cluster.process(), cluster.live());
+        let me = cluster.process();
+        let live = cluster.live();
         let is_reported = |queue: &Queue| {
             let leader = queue.assignment.leader.filter(|leader| live.contains(leader));
             queue.is_stream() && filter.vhosts.contains(&queue.vhost) && leader.is_none_or(|leader| leader == me)
@@ -129,7 +130,8 @@ impl Report {
 
     fn add_stream(&mut self, found: &StreamPositions, filter: &Filter) {
         let offsets = found.positions.iter().filter_map(|(name, position)| {
-            let (name, offset) = (String::from_utf8_lossy(name), position.offset.0);
+            let name = String::from_utf8_lossy(name);
+            let offset = position.offset.0;
             let stored = StoredOffset { offset, time: position.time, lag: found.lag(offset) };
             filter.has(&name).then(|| (name.into_owned(), stored))
         });

@@ -64,7 +64,8 @@ impl ControlSocket {
         let (file, listener) = socket::bind(path)?;
         let router = Arc::<OnceLock<Router>>::default();
         let respond = {
-            let (local, router) = (Arc::clone(&local), Arc::clone(&router));
+            let local = Arc::clone(&local);
+            let router = Arc::clone(&router);
             async move |mut request: Request| {
                 let caller = Caller::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
                 request.extensions_mut().get_or_insert(ConnectInfo(caller));
@@ -89,7 +90,8 @@ impl ControlSocket {
                 }
             }
         };
-        let (mut tasks, service) = (JoinSet::new(), Router::new().fallback(respond));
+        let mut tasks = JoinSet::new();
+        let service = Router::new().fallback(respond);
         let serving = axum::serve(listener, service.clone());
         tasks.spawn(warren_tasks::supervised("control", async move {
             if let Err(error) = serving.await {

@@ -64,7 +64,8 @@ pub(super) fn router(api: Api, local: Arc<Local>, settings: Arc<dyn RuntimeSetti
 
 /// Health checks use this route, so it waits for no other node and no queue.
 async fn status(api: Api, Extension(local): Node) -> Json<NodeStatus> {
-    let (stats, nodes) = (api.cluster.stats(), api.cluster.nodes());
+    let stats = api.cluster.stats();
+    let nodes = api.cluster.nodes();
     let cluster = globals::cluster_name(&*api.cluster);
     let not_serving = api.cluster.health().err().map(|reason| reason.to_string());
     let listeners = api.cluster.listeners().into_iter().map(|(protocol, at)| (protocol.to_owned(), at)).collect();

@@ -118,7 +118,8 @@ mod tests {
     #[tokio::test]
     async fn a_stale_socket_is_replaced_but_no_other_file() {
         let directory = tempfile::tempdir().unwrap();
-        let (stale, other) = (directory.path().join("stale.sock"), directory.path().join("other"));
+        let stale = directory.path().join("stale.sock");
+        let other = directory.path().join("other");
         drop(std::os::unix::net::UnixListener::bind(&stale).unwrap());
         let _bound = bind(&stale).unwrap();
         std::os::unix::net::UnixStream::connect(&stale).unwrap();

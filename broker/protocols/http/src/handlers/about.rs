@@ -106,7 +106,8 @@ pub(crate) async fn auth() -> Json<Value> {
 /// Checks a login. The management page gets a session; for others each request brings its own login.
 pub(crate) async fn login(api: Api, parts: Parts, form: Bytes) -> ApiResult {
     let form = Query::parse(std::str::from_utf8(&form).ok());
-    let (user, password) = (form.text("username").unwrap_or_default(), form.text("password").unwrap_or_default());
+    let user = form.text("username").unwrap_or_default();
+    let password = form.text("password").unwrap_or_default();
     if sessions::is_page(&parts.headers) {
         let identity = log_in_to_page(&parts, &api, user, password.to_owned()).await?;
         return sessions::begin(&api, &parts.headers, &identity, password).await;

@@ -30,7 +30,8 @@ pub(crate) async fn act(
         let node = nodes::find(&api.cluster.catalog(), &name).map(Node::id);
         node.ok_or_else(|| ApiError::bad_request(format!("no node '{name}' in the cluster")))
     };
-    let (node, live) = (node.map(find).transpose()?, api.cluster.live());
+    let node = node.map(find).transpose()?;
+    let live = api.cluster.live();
     if ["add_replica", "delete_replica"].contains(&action.as_str()) {
         let node = node.ok_or_else(|| ApiError::bad_request(format!("'{action}' requires a `node`")))?;
         let plan = |catalog: &State| reassignment(catalog, &vhost, &name, node, action == "add_replica", &live);

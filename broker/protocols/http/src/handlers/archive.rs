@@ -53,7 +53,8 @@ pub(crate) async fn plan(api: Api, uri: Uri) -> ApiResult<Json<ArchivePlan>> {
 
 /// Reading a large queue takes long, so the response begins immediately, and its body is a `Result`.
 pub(crate) async fn contents(api: Api, bytes: Bytes) -> ApiResult {
-    let (request, (to, chunks)) = (parse_json(&bytes)?, mpsc::channel(1));
+    let request = parse_json(&bytes)?;
+    let (to, chunks) = mpsc::channel(1);
     tokio::spawn(warren_tasks::inherited(async move {
         let until_abandoned = async {
             while to.send(Bytes::from_static(b" ")).await.is_ok() {

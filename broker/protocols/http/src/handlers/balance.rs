@@ -38,9 +38,11 @@ pub(crate) const REBALANCE: &[Field] = &[VHOST, BANDWIDTH];
 pub(crate) const DECOMMISSION: &[Field] = &[required("nodes", Kind::Texts, "the names of the nodes"), BANDWIDTH];
 
 pub(crate) async fn show(user: User, api: Api) -> Json<BalanceView> {
-    let (weights, live) = (api.cluster.weights().await, api.cluster.live());
+    let weights = api.cluster.weights().await;
+    let live = api.cluster.live();
     let catalog = api.cluster.catalog();
-    let (balancing, loads) = (catalog.balancing(), catalog.loads(&weights));
+    let balancing = catalog.balancing();
+    let loads = catalog.loads(&weights);
     let Imbalance { replicas, leaders, disk, traffic } = catalog.imbalance(&loads, &live.iter().copied().collect());
     let row = |(node, NodeLoad { replicas, leaders, weight }): (NodeId, NodeLoad)| NodeLoadRow {
         name: node_name(&catalog, node),
@@ -118,7 +120,8 @@ fn move_rows<'a>(
 }
 
 async fn plan(api: &Api, user: &User, vhost: Option<&str>) -> ApiResult<(Vec<QueueMove>, Vec<MoveRow>)> {
-    let (weights, conditions) = (api.cluster.weights().await, api.cluster.conditions());
+    let weights = api.cluster.weights().await;
+    let conditions = api.cluster.conditions();
     let planner = {
         let catalog = api.cluster.catalog();
         catalog.check_moves_replicas()?;
@@ -145,7 +148,8 @@ fn bandwidth(body: &Body) -> ApiResult<Option<u64>> {
 /// Starts a rebalance, and returns its moves.
 pub(crate) async fn rebalance(user: User, api: Api, bytes: Bytes) -> ApiResult<Json<Vec<MoveRow>>> {
     let body = Body::read(&bytes, REBALANCE)?;
-    let (vhost, bandwidth) = (body.text("vhost"), bandwidth(&body)?);
+    let vhost = body.text("vhost");
+    let bandwidth = bandwidth(&body)?;
     let (moves, rows) = plan(&api, &user, vhost).await?;
     let vhost = vhost.map(str::to_owned);
     let start = Balance::Start { vhost, bandwidth, automatic: false, time: clock::wall(), round: moves.into() };

@@ -98,7 +98,8 @@ pub(crate) async fn list(user: User, api: Api, list: Listing) -> ApiResult {
 
 /// The bindings of a vhost that match `wanted`.
 fn some(api: &Api, vhost: &str, wanted: impl Fn(&Row<'_>) -> bool) -> Vec<Value> {
-    let (catalog, none) = (api.cluster.catalog(), Arguments::new());
+    let catalog = api.cluster.catalog();
+    let none = Arguments::new();
     of_vhost(&catalog, vhost, &none).iter().filter(|row| wanted(row)).map(Row::json).collect()
 }
 
@@ -142,7 +143,8 @@ pub(crate) async fn between(
     Path((vhost, source, letter, destination)): Path<Between>,
     list: Listing,
 ) -> ApiResult {
-    let (source, is_queue) = (name_of(&source), is_queue(&letter)?);
+    let source = name_of(&source);
+    let is_queue = is_queue(&letter)?;
     let meant = |row: &Row<'_>| (row.source, row.is_queue, row.destination) == (source, is_queue, destination.as_str());
     list.answer(some(&api, &vhost, meant))
 }
@@ -206,8 +208,10 @@ type One = (String, String, String, String, String);
 
 /// Finds a binding by its properties key. Returns it as it is shown, and as operations take it.
 fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> ApiResult<(Value, Bind)> {
-    let (source, is_queue) = (name_of(source), is_queue(letter)?);
-    let (catalog, none) = (api.cluster.catalog(), Arguments::new());
+    let source = name_of(source);
+    let is_queue = is_queue(letter)?;
+    let catalog = api.cluster.catalog();
+    let none = Arguments::new();
     let mut rows = of_vhost(&catalog, vhost, &none);
     rows.retain(|row| (row.source, row.is_queue, row.destination) == (source, is_queue, destination.as_str()));
     // Some tools send the key as they received it, others decode it first.
@@ -217,7 +221,8 @@ fn find(api: &Api, (vhost, source, letter, destination, key): &One) -> ApiResult
         |row: &&Row<'_>| row.arguments.is_empty() && [key, &decoded].contains(&&row.routing_key.to_owned());
     let row = rows.iter().find(is).or_else(|| rows.iter().find(is_decoded));
     let row = row.ok_or_else(|| ApiError::missing(format!("no such binding: '{key}'")))?;
-    let (routing_key, arguments) = (row.routing_key.to_owned(), row.arguments.clone());
+    let routing_key = row.routing_key.to_owned();
+    let arguments = row.arguments.clone();
     Ok((row.json(), Bind { routing_key, arguments, ..bind(api, vhost, source, is_queue, destination) }))
 }
 

@@ -305,7 +305,8 @@ fn channel_row(
     report: &ChannelReport,
     now: Instant,
 ) -> Map<String, Value> {
-    let ((host, port), user) = (peer(info), shown_user(info));
+    let (host, port) = peer(info);
+    let user = shown_user(info);
     let stats = counted(message_counts(&report.counters), |counts| api.rates.of(&name, counts, now));
     object(json!({
         "name": name, "number": report.number, "vhost": info.vhost, "user": user, "user_who_performed_action": user,
@@ -457,7 +458,8 @@ pub(crate) async fn close_here(user: User, api: Api, uri: Uri) -> Json<usize> {
 
 fn close(api: &Api, user: &User, query: &Query) -> usize {
     let reason = query.text("reason").unwrap_or("Closed via management plugin").to_owned();
-    let (name, whose) = (query.text("name"), query.text("user"));
+    let name = query.text("name");
+    let whose = query.text("user");
     api.clients.registry().close(|connection, _| {
         let may_close = user.is_administrator() || connection.user == user.name;
         let is_selected = name == Some(&connection.name) || whose == Some(&connection.user);

@@ -16,7 +16,8 @@ use crate::state::Api;
 pub(crate) async fn leaderless(user: User, api: Api, Path(path): Path<BTreeMap<String, String>>) -> ApiResult {
     let pattern = path.get("pattern").map_or("", String::as_str);
     Pattern::check(pattern).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let (pattern, live) = (Pattern::new(pattern), api.cluster.live());
+    let pattern = Pattern::new(pattern);
+    let live = api.cluster.live();
     let catalog = api.cluster.catalog();
     // Without a majority, the catalog still names the failed leader.
     let is_down = |queue: &Queue| queue.assignment.leader.is_none_or(|leader| !live.contains(&leader));

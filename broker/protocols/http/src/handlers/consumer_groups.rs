@@ -70,7 +70,8 @@ pub(crate) async fn local_topics(api: Api) -> Json<GroupTopics> {
 /// from its own streams. The previous answer stands in for a live node that does not answer, so that lag does not vanish.
 pub(crate) async fn topics(api: &Api, user: Option<&User>) -> GroupTopics {
     let is_needed = {
-        let (me, catalog) = (Some(api.cluster.process()), api.cluster.catalog());
+        let me = Some(api.cluster.process());
+        let catalog = api.cluster.catalog();
         catalog.supports(Capability::StreamState)
             && catalog.queues().any(|(_, it)| it.assignment.leader == me && it.is_stream())
     };
@@ -107,7 +108,8 @@ pub(crate) async fn ask(api: &Api, user: &User, vhost: Option<&str>, name: Optio
 /// Fails if a live node does not answer: a lag that silently lacks partitions would look healthy.
 async fn gather(api: &Api, user: &User, vhost: Option<&str>, name: Option<&str>) -> ApiResult<Vec<ConsumerGroup>> {
     let responses = ask(api, user, vhost, name).await;
-    let (catalog, mut reports) = (api.cluster.catalog(), Vec::new());
+    let catalog = api.cluster.catalog();
+    let mut reports = Vec::new();
     for (node, response) in responses {
         match response {
             Ok(report) => reports.push(report),

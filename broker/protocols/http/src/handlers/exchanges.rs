@@ -70,7 +70,8 @@ pub(crate) async fn local(user: User, api: Api) -> Json<Vec<Traffic>> {
 
 fn here(api: &Api) -> Vec<Traffic> {
     let sums = {
-        let (stats, catalog) = (api.cluster.exchange_stats(), api.cluster.catalog());
+        let stats = api.cluster.exchange_stats();
+        let catalog = api.cluster.catalog();
         stats.sums(|vhost, name| catalog.exchange(vhost, name).is_ok())
     };
     let rated = sums.into_iter().map(|(vhost, name, published, routed)| {
@@ -157,7 +158,8 @@ pub(crate) async fn declare(
 pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> ApiResult<bool> {
     let wanted = body.text("type").unwrap_or("direct");
     let kind = ExchangeKind::parse(wanted).ok_or_else(|| Refusal::UnknownExchangeType(wanted.to_owned()))?;
-    let (access, owner) = (user.access(vhost), User::owner(api));
+    let access = user.access(vhost);
+    let owner = User::owner(api);
     let declare = DeclareExchange {
         vhost: vhost.to_owned(),
         name: exchange_name(name)?,

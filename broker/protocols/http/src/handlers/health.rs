@@ -202,7 +202,8 @@ pub(crate) async fn room(api: Api) -> Response {
     if numbers.connections < numbers.max_connections {
         return ok().into_response();
     }
-    let (limit, connections) = (numbers.max_connections, numbers.connections);
+    let limit = numbers.max_connections;
+    let connections = numbers.connections;
     failed("the node has reached its connection limit", json!({ "limit": limit, "connections": connections }))
 }
 

@@ -22,7 +22,8 @@ fn rows(api: &Api) -> Vec<IncidentRow> {
     let row = |Incident { id, kind, queue, name, text, count, first_at, last_at }| {
         let (vhost, name) = Option::unzip(name);
         let queue = name.or_else(|| queue.map(|queue| queue.to_string()));
-        let (node, kind) = (api.cluster.name().to_owned(), kind.as_str().to_owned());
+        let node = api.cluster.name().to_owned();
+        let kind = kind.as_str().to_owned();
         IncidentRow { id, node, kind, vhost, queue, text, count, first_at, last_at }
     };
     api.cluster.incidents().list().into_iter().map(row).collect()
@@ -52,7 +53,8 @@ pub(crate) async fn acknowledge_local(api: Api, Path(id): Path<String>) -> Json<
 
 /// `DELETE /api/incidents/{id}`.
 pub(crate) async fn acknowledge(user: User, api: Api, Path(id): Path<String>) -> ApiResult<StatusCode> {
-    let (path, here) = (format!("{LOCAL}/{}", encode(&id)), async { api.cluster.incidents().acknowledge(&id) });
+    let path = format!("{LOCAL}/{}", encode(&id));
+    let here = async { api.cluster.incidents().acknowledge(&id) };
     let responses = api.peers.send_all(&user.authorization, Method::DELETE, &path, here).await;
     if responses.values().flatten().any(|found| *found) {
         return Ok(StatusCode::NO_CONTENT);

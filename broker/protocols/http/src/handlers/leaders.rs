@@ -99,7 +99,8 @@ impl Among {
                 .map(|()| Pattern::new(source))
                 .map_err(|error| ApiError::bad_request(error.to_string()))
         };
-        let (vhosts, queues) = (pattern(&self.vhost_pattern)?, pattern(&self.queue_pattern)?);
+        let vhosts = pattern(&self.vhost_pattern)?;
+        let queues = pattern(&self.queue_pattern)?;
         let kind = self.kind.as_deref().filter(|kind| *kind != "all");
         if kind.is_some_and(|kind| !["classic", "quorum", "stream"].contains(&kind)) {
             return Err(ApiError::bad_request("`type` must be all, classic, quorum or stream"));
@@ -116,7 +117,8 @@ impl Among {
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
             let queue = catalog.queue(step.queue).filter(|queue| is_selected(queue))?;
             let (queue, vhost) = (queue.name.clone(), queue.vhost.clone());
-            let (from, to) = (node_name(&catalog, step.from), node_name(&catalog, step.to));
+            let from = node_name(&catalog, step.from);
+            let to = node_name(&catalog, step.to);
             let partition = catalog.partition_number(step.queue);
             Some((step, MoveRow { queue, vhost, partition, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
         });

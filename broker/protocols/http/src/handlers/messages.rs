@@ -73,7 +73,8 @@ pub(crate) async fn publish(
     let payload = payload(&body)?;
     let short =
         |text: &str| ShortStr::try_from(text.to_owned()).map_err(|_| ApiError::bad_request("a name is too long"));
-    let (exchange, routing_key) = (short(name_of(&path))?, short(body.text_or_empty("routing_key"))?);
+    let exchange = short(name_of(&path))?;
+    let routing_key = short(body.text_or_empty("routing_key"))?;
     match send(&api, &user, &vhost, Publish { exchange, routing_key, properties, body: payload, mandatory: true })
         .await?
     {
@@ -207,7 +208,8 @@ pub(crate) async fn get(
     let truncate = body.number("truncate").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     user.resolve(|| queue(&api, &user, &vhost, &name)).await?;
     let mut channel = channel(&api, &user, &vhost);
-    let (mut rows, mut size) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut size = 0;
     while rows.len() < count
         && size < MAX_BYTES
         && let Some(fetched) = channel.get(&name).await?
@@ -246,7 +248,8 @@ pub(crate) fn shown(message: &Message, truncate: usize) -> Value {
 
 fn row(fetched: &Fetched, as_text: bool, truncate: usize) -> Value {
     let mut row = message_json(&fetched.message, as_text, truncate);
-    (row["redelivered"], row["message_count"]) = (fetched.redelivered.into(), fetched.remaining.into());
+    row["redelivered"] = fetched.redelivered.into();
+    row["message_count"] = fetched.remaining.into();
     row
 }
 

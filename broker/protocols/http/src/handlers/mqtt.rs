@@ -88,7 +88,8 @@ pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Vec<MqttSubscr
 }
 
 pub(crate) async fn subscriptions(user: User, api: Api, Path(scope): Path<Scope>, list: Listing) -> ApiResult {
-    let (vhosts, mut rows) = (scope.vhosts(&api, &user), Vec::new());
+    let vhosts = scope.vhosts(&api, &user);
+    let mut rows = Vec::new();
     // This includes clusters with nodes of earlier releases, which lack the route.
     if vhosts.is_empty() {
         return list.answer(Vec::new());
@@ -129,7 +130,8 @@ pub(crate) async fn delete_subscription(
 }
 
 pub(crate) async fn retained(user: User, api: Api, Path(scope): Path<Scope>, uri: Uri, list: Listing) -> ApiResult {
-    let (query, mut rows) = (Query::parse(uri.query()), Vec::new());
+    let query = Query::parse(uri.query());
+    let mut rows = Vec::new();
     for vhost in scope.vhosts(&api, &user) {
         rows.extend(api.mqtt.retained(&user.access(&vhost), query.text("filter")).await?.iter().map(|row| json!(row)));
     }

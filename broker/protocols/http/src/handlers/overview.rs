@@ -162,14 +162,16 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
     // Nodes keep samples for the whole cluster only.
     let (lengths_span, rates_span) = if user.is_monitor() { spans } else { (None, None) };
     let responses = everywhere(&api, &user, lengths_span.or(rates_span)).await;
-    let (mut sum, mut open) = (NodeMetrics::default(), [0; 3]);
+    let mut sum = NodeMetrics::default();
+    let mut open = [0; 3];
     for report in responses.values().flatten() {
         sum.add(&report.figures);
         open.iter_mut().zip(report.open).for_each(|(sum, count)| *sum += count);
     }
     let mut message_stats = Value::Object(sum.to_json(&node_metrics::messages()));
     let excludes_streams = query.flag(EXCLUDE_STREAMS);
-    let (ready, excluded) = (sum.of("messages_ready"), if excludes_streams { sum.of(RETAINED) } else { (0, 0.0) });
+    let ready = sum.of("messages_ready");
+    let excluded = if excludes_streams { sum.of(RETAINED) } else { (0, 0.0) };
     let mut queue_totals =
         lengths((ready.0.saturating_sub(excluded.0), ready.1 - excluded.1), sum.of("messages_unacknowledged"));
     if !user.is_monitor() {
@@ -178,7 +180,8 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
         let mut stats = NodeMetrics::default().to_json(&node_metrics::messages());
         stats.extend(seen.message_stats().as_object().cloned().unwrap_or_default());
         let (connections, channels) = clients::count(&api, &user).await;
-        (message_stats, queue_totals) = (stats.into(), lengths(seen.lengths[0], seen.lengths[1]));
+        message_stats = stats.into();
+        queue_totals = lengths(seen.lengths[0], seen.lengths[1]);
         open = [connections, channels, seen.consumers];
     }
     if let Some(span) = lengths_span {
@@ -237,7 +240,8 @@ pub(crate) async fn show(user: User, api: Api, uri: Uri, list: Listing) -> ApiRe
     if user.is_monitor() {
         overview["node"] = api.cluster.name().into();
         let listeners = responses.iter().filter_map(|(node, responses)| Some((node, responses.as_ref().ok()?)));
-        let (mut shown, mut contexts) = (Vec::new(), Vec::new());
+        let mut shown = Vec::new();
+        let mut contexts = Vec::new();
         for (node, report) in listeners {
             for (protocol, address, port) in &report.listeners {
                 let is_secure = protocol.ends_with("/ssl");

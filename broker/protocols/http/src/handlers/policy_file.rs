@@ -108,7 +108,9 @@ pub(crate) async fn apply(user: User, api: Api, body: Bytes) -> ApiResult<Json<P
     check_conflicts(&api.cluster.catalog(), &policies, others)?;
     check_bucket(&api, &policies)?;
     let applied = warren_policy_file::apply(&*api.cluster, &user.name, &policies, others, request.revision).await?;
-    let (file, revision, changed) = (request.file, applied.revision, applied.changed);
+    let file = request.file;
+    let revision = applied.revision;
+    let changed = applied.changed;
     for policy in applied.removed.iter().flatten() {
         tracing::info!(file, policy, "removed a policy that the policy file does not contain");
     }

@@ -108,7 +108,8 @@ fn row(message: ScheduledMessage) -> ScheduledRow {
 /// This node's answer to another one; `null` unless it leads the delay queue.
 pub(crate) async fn local(user: User, api: Api, uri: Uri) -> ApiResult<Json<Option<ScheduledPage>>> {
     let query = Query::parse(uri.query());
-    let (vhost, exchange) = (query.raw("vhost").unwrap_or_default(), query.raw("exchange").unwrap_or_default());
+    let vhost = query.raw("vhost").unwrap_or_default();
+    let exchange = query.raw("exchange").unwrap_or_default();
     let (room, _) = user.resolve(|| room(&api, &user, vhost, exchange)).await?;
     Ok(Json(here(&api, room, &Page::read(&uri)?).await))
 }
@@ -125,7 +126,8 @@ pub(crate) async fn list(
         ApiError::unavailable(format!("cannot list the scheduled messages of exchange '{exchange}': {why}"))
     };
     let leader = leader.ok_or_else(|| silent("its delay queue has no leader"))?;
-    let (count, after) = (page.count.to_string(), format!("{}-{}", page.after.0, page.after.1));
+    let count = page.count.to_string();
+    let after = format!("{}-{}", page.after.0, page.after.1);
     let fields = [("vhost", &vhost), ("exchange", &exchange), ("count", &count), ("after", &after)];
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
     let paths = BTreeMap::from([(leader, format!("{LOCAL}?{query}"))]);

@@ -34,7 +34,8 @@ fn connection_details(api: &Api, info: &ConnectionInfo) -> Value {
 
 /// The rows of a connection's publishers.
 pub(super) fn publisher_rows(api: &Api, report: &ConnectionReport) -> Vec<Value> {
-    let (info, now) = (&*report.info, Instant::now());
+    let info = &*report.info;
+    let now = Instant::now();
     let publishers = report.streams.iter().flat_map(|streams| &streams.publishers);
     let rows = publishers.map(|it| {
         let rates =
@@ -57,13 +58,15 @@ async fn ends<'a>(api: &Api, reports: &'a [ConnectionReport]) -> BTreeMap<(&'a s
         let subscriptions = report.streams.iter().flat_map(|streams| &streams.subscriptions);
         subscribed.extend(subscriptions.map(|it| (report.info.vhost.as_str(), it.stream.as_str())));
     }
-    let (streams, mut fetches) = (Streams::for_node(api.clients.clone(), &PROTOCOL, ""), Vec::new());
+    let streams = Streams::for_node(api.clients.clone(), &PROTOCOL, "");
+    let mut fetches = Vec::new();
     for (vhost, name) in subscribed {
         let id = api.cluster.catalog().queue_named(vhost, name).map(|(id, _)| id);
         let stream = id.ok().and_then(|id| streams.open_by_id(id).ok());
         fetches.extend(stream.map(|it| ((vhost, name), it.fetch(Fetch { max_bytes: 0, ..Fetch::new(Start::Next) }))));
     }
-    let (deadline, mut ends) = (tokio::time::Instant::now() + LEADERS, BTreeMap::new());
+    let deadline = tokio::time::Instant::now() + LEADERS;
+    let mut ends = BTreeMap::new();
     for (key, fetch) in fetches {
         if let Ok(Ok(fetched)) = tokio::time::timeout_at(deadline, fetch).await {
             ends.insert(key, fetched.next.0);
@@ -74,7 +77,9 @@ async fn ends<'a>(api: &Api, reports: &'a [ConnectionReport]) -> BTreeMap<(&'a s
 
 /// The rows of these connections' subscriptions.
 pub(super) async fn consumer_rows(api: &Api, reports: &[ConnectionReport]) -> Vec<Value> {
-    let (ends, now, mut rows) = (ends(api, reports).await, Instant::now(), Vec::new());
+    let ends = ends(api, reports).await;
+    let now = Instant::now();
+    let mut rows = Vec::new();
     for ConnectionReport { info, streams, .. } in reports {
         for it in streams.iter().flat_map(|streams| &streams.subscriptions) {
             let end = ends.get(&(info.vhost.as_str(), it.stream.as_str()));

@@ -124,7 +124,8 @@ impl Reports {
 
     /// `None` if there is no such topic.
     fn topic(&mut self, catalog: &State, key: (String, String), with_partitions: bool) -> Option<Topic> {
-        let (groups, (vhost, name)) = (self.groups.remove(&key).unwrap_or_default(), key);
+        let groups = self.groups.remove(&key).unwrap_or_default();
+        let (vhost, name) = key;
         let streams = catalog.topic(&vhost, &name);
         let (first_id, first) = *streams.iter().flatten().next()?;
         let missing = streams.iter().filter(|stream| stream.is_none()).count();
@@ -145,7 +146,8 @@ impl Reports {
         };
         for (partition, stream) in streams.into_iter().enumerate() {
             let Some((id, queue)) = stream else { continue };
-            let (row, bounds) = (self.queues.replicated(catalog, id, queue), self.bounds.get(&id));
+            let row = self.queues.replicated(catalog, id, queue);
+            let bounds = self.bounds.get(&id);
             if severity(&row.state) > severity(&topic.state) {
                 topic.state.clone_from(&row.state);
             }
@@ -155,7 +157,8 @@ impl Reports {
             topic.bytes += row.bytes;
             topic.rates = add_rates(topic.rates, row.rates);
             if with_partitions {
-                let (start, end) = (bounds.map(|it| it.start), bounds.map(|it| it.end));
+                let start = bounds.map(|it| it.start);
+                let end = bounds.map(|it| it.end);
                 topic.partitions.push(Partition {
                     partition,
                     start,
@@ -175,7 +178,8 @@ pub(crate) fn missing(vhost: &str, name: &str) -> ApiError {
 }
 
 async fn answer(api: &Api, user: &User, only: Option<&str>, list: &Listing) -> ApiResult {
-    let (mut names, mut streams) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut streams = Vec::new();
     {
         let catalog = api.cluster.catalog();
         let vhosts = catalog.vhosts().map(|(vhost, _)| vhost).filter(|vhost| only.is_none_or(|only| only == *vhost));

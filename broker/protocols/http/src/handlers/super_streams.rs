@@ -26,7 +26,8 @@ pub(crate) const CREATE: &[Field] = &[
 type Named = Path<(String, String)>;
 
 fn rows(api: &Api, user: &User, only: Option<&str>) -> Vec<Value> {
-    let (catalog, mut rows) = (api.cluster.catalog(), Vec::new());
+    let catalog = api.cluster.catalog();
+    let mut rows = Vec::new();
     for (vhost, known) in catalog.vhosts().filter(|(vhost, _)| only.is_none_or(|only| only == *vhost)) {
         for name in known.exchanges.keys().filter(|_| user.sees(&catalog, vhost)) {
             let partitions: Vec<_> = catalog.super_stream(vhost, name).iter().map(|(_, it)| it.name.clone()).collect();
@@ -64,7 +65,8 @@ async fn change(
     command: impl Fn(&Operations<'_>) -> Result<Command, TopicError>,
 ) -> ApiResult<StatusCode> {
     let check = || {
-        let (catalog, access) = (api.cluster.catalog(), user.access(vhost));
+        let catalog = api.cluster.catalog();
+        let access = user.access(vhost);
         command(&Operations { catalog: &catalog, access: &access, owner: User::owner(api) })
     };
     api.cluster.propose(&user.name, user.resolve(check).await?).await?;
@@ -74,7 +76,9 @@ async fn change(
 pub(crate) async fn create(user: User, api: Api, Path((vhost, name)): Named, bytes: Bytes) -> ApiResult<StatusCode> {
     let body = Body::read(&bytes, CREATE)?;
     check_node(&api, &body)?;
-    let (partitions, arguments, live) = (new_partitions(&name, &body)?, arguments_of(&body)?, api.cluster.live());
+    let partitions = new_partitions(&name, &body)?;
+    let arguments = arguments_of(&body)?;
+    let live = api.cluster.live();
     change(&api, &user, &vhost, |operations| operations.create_super_stream(&name, &partitions, &arguments, &live))
         .await
 }

@@ -38,7 +38,8 @@ pub(crate) struct Row {
 /// This node's trace events for a message in a virtual host.
 pub(crate) async fn local(user: User, api: Api, uri: Uri) -> Json<Vec<Row>> {
     let query = Query::parse(uri.query());
-    let (vhost, id) = (query.text("vhost").unwrap_or_default(), query.text("id").unwrap_or_default());
+    let vhost = query.text("vhost").unwrap_or_default();
+    let id = query.text("id").unwrap_or_default();
     Json(if user.sees(&api.cluster.catalog(), vhost) { noted(&api, vhost, id) } else { Vec::new() })
 }
 

@@ -81,7 +81,8 @@ pub(crate) async fn make(api: &Api, user: &User, name: &str, body: &Body) -> Api
     // An access token carries its own permissions.
     if is_new && user.is_internal() {
         let permissions = Permissions::all();
-        let (maker, vhost) = (user.name.clone(), name.to_owned());
+        let maker = user.name.clone();
+        let vhost = name.to_owned();
         api.cluster.propose(&user.name, Command::SetPermissions { user: maker, vhost, permissions }).await?;
     }
     Ok(is_new)

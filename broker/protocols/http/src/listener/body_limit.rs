@@ -43,7 +43,8 @@ pub(crate) async fn enforce(request: Request, next: Next) -> Response {
     }
     let violation = Arc::new(OnceLock::new());
     let request = request.map(|body| {
-        let (chunks, violation) = (body.into_data_stream(), Arc::clone(&violation));
+        let chunks = body.into_data_stream();
+        let violation = Arc::clone(&violation);
         Body::from_stream(Limited { chunks, limit, received: 0, deadline: None, violation })
     });
     let response = next.run(request).await;

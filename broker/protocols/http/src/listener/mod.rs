@@ -98,7 +98,8 @@ impl Bounded {
     /// Closes each connection after its response while more than half of the limit is in use. Clients that keep their
     /// connections open between requests would otherwise lock out all others.
     pub(crate) fn keep_room(&self, router: Router) -> Router {
-        let (places, reserve) = (Arc::clone(&self.places), self.limit / 2);
+        let places = Arc::clone(&self.places);
+        let reserve = self.limit / 2;
         router.layer(map_response(move |mut response: Response| {
             if places.available_permits() < reserve {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn remote_clients_of_a_proxy_need_tls() {
-        let (remote, https) = ((FORWARDED_FOR, "192.0.2.1"), (listener::FORWARDED_PROTO, "https"));
+        let remote = (FORWARDED_FOR, "192.0.2.1");
+        let https = (listener::FORWARDED_PROTO, "https");
         let is_exposed = |peer, headers: &[(&'static str, &str)]| caller(peer, headers).unwrap().is_exposed;
         assert!(is_exposed(peer("127.0.0.1"), &[remote]));
         assert!(!is_exposed(peer("127.0.0.1"), &[remote, https]));

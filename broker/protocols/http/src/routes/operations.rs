@@ -136,7 +136,8 @@ impl Operations {
         for operation in &self.all {
             allowed.0.entry(operation.path).or_default().push(operation.method);
         }
-        let (document, page) = (document(&self.all), page(&self.all));
+        let document = document(&self.all);
+        let page = page(&self.all);
         let rules: Arc<Rules> = Arc::new(self.all.iter().map(|it| ((it.path, it.method), it.rule)).collect());
         let api = api.clone();
         let guard = from_fn(move |request, next| guarded(api.clone(), Arc::clone(&rules), request, next));
@@ -231,7 +232,9 @@ pub(crate) async fn nowhere(uri: axum::http::Uri) -> ApiError {
 /// The page that describes the API in a browser.
 fn page(all: &[Operation]) -> String {
     let rows = all.iter().map(|Operation { method, path, rule, summary, .. }| {
-        let (method, tag, scope) = (method.to_ascii_uppercase(), tag_of(*rule), scope_of(*rule));
+        let method = method.to_ascii_uppercase();
+        let tag = tag_of(*rule);
+        let scope = scope_of(*rule);
         format!("<tr><td>{method}<td><code>{path}</code><td>{tag}<td>{scope}<td>{summary}\n")
     });
     format!(

@@ -156,7 +156,8 @@ async fn the_page_has_sessions_and_others_basic_authentication() {
 #[tokio::test]
 async fn the_api_offers_optional_tls() {
     let directory = tempfile::tempdir().unwrap();
-    let (certificate, key) = (directory.path().join("certificate"), directory.path().join("key"));
+    let certificate = directory.path().join("certificate");
+    let key = directory.path().join("key");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();

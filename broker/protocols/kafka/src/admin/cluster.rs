@@ -58,7 +58,8 @@ pub(crate) async fn list_config_resources(
     Call { session, version, .. }: Call,
     request: list_config_resources::Request,
 ) -> list_config_resources::Response {
-    let (types, mut response) = (request.resource_types, list_config_resources::Response::default());
+    let types = request.resource_types;
+    let mut response = list_config_resources::Response::default();
     if types.iter().any(|it| ![RESOURCE_TOPIC, RESOURCE_BROKER].contains(it) && !UNCONFIGURED_TYPES.contains(it)) {
         response.error_code = ErrorCode::UNSUPPORTED_VERSION;
         return response;

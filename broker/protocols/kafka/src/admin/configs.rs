@@ -97,9 +97,11 @@ async fn alter(
     changes: Vec<Change<'_>>,
     validate_only: bool,
 ) -> alter_configs::Response {
-    let (mut seen, mut response) = (HashSet::new(), alter_configs::Response::default());
+    let mut seen = HashSet::new();
+    let mut response = alter_configs::Response::default();
     let repeated: HashSet<_> = changes.iter().map(|it| it.resource).filter(|it| !seen.insert(*it)).collect();
-    let (changes, repeated) = (&changes, &repeated);
+    let changes = &changes;
+    let repeated = &repeated;
     let mut results = in_order((0..changes.len()).collect(), |nth: usize| async move {
         let change = &changes[nth];
         let result = match (change.check(), change.resource.0) {
@@ -113,7 +115,8 @@ async fn alter(
     });
     while let Some((nth, result)) = results.next().await {
         let (resource_type, name) = changes[nth].resource;
-        let ((error_code, error_message), resource_name) = (Failure::fields(&result), name.to_owned());
+        let (error_code, error_message) = Failure::fields(&result);
+        let resource_name = name.to_owned();
         if !validate_only && resource_type == RESOURCE_TOPIC {
             audit.record(&resource_name, error_code);
         }

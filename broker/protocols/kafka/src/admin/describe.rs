@@ -40,7 +40,8 @@ struct Inherited {
 impl Inherited {
     /// The limits of a new topic, from the policies that match every name.
     fn by_default(session: &Session, catalog: &State) -> Self {
-        let (policies, vhost) = (catalog.policies(), &session.access.vhost);
+        let policies = catalog.policies();
+        let vhost = &session.access.vhost;
         let plan = policies.plan(vhost, "", QueueType::Stream, true);
         let policy = policies.matching(vhost, "", QueueType::Stream).next();
         let nodes = catalog.hosts().count().max(1);
@@ -119,9 +120,11 @@ impl Inherited {
             if overrides {
                 synonyms.reverse();
             }
-            let (value, config_source) = (synonyms[0].value.clone(), synonyms[0].source);
+            let value = synonyms[0].value.clone();
+            let config_source = synonyms[0].source;
             synonyms.retain(|synonym| key.synonym.is_some() || synonym.source == SOURCE_TOPIC);
-            let (name, documentation) = (key.name.to_owned(), Some(key.documentation()));
+            let name = key.name.to_owned();
+            let documentation = Some(key.documentation());
             let config_type = key.kind.code();
             Config { name, value, config_source, synonyms, config_type, documentation, ..Config::default() }
         };
@@ -163,8 +166,10 @@ fn describe_broker(session: &Session, id: i32) -> Result<Vec<Config>, Failure> {
     let hours = inherited.max_age.map_or(("-1".to_owned(), SOURCE_DEFAULT), |millis| {
         (millis.div_ceil(3_600_000).min(i32::MAX as u64).to_string(), SOURCE_POLICY)
     });
-    let (config, sessions) = (&session.server.config, limits::CLASSIC_SESSION_TIMEOUTS);
-    let (id_origin, constant) = ("Derived from the node's name.", "A fixed value in Warren.");
+    let config = &session.server.config;
+    let sessions = limits::CLASSIC_SESSION_TIMEOUTS;
+    let id_origin = "Derived from the node's name.";
+    let constant = "A fixed value in Warren.";
     let mut configs = vec![
         node("auto.create.topics.enable", Kind::Boolean, &config.auto_create_topics, "kafka.auto-create-topics"),
         node("broker.id", int(0), &id, id_origin),
@@ -257,7 +262,8 @@ pub(crate) async fn describe_configs(Call { session, .. }: Call, mut request: Re
     };
     for resource in distinct_by(std::mem::take(&mut request.resources), identity) {
         let result = describe(&session, &resource).await;
-        let ((error_code, error_message), mut configs) = (Failure::fields(&result), result.unwrap_or_default());
+        let (error_code, error_message) = Failure::fields(&result);
+        let mut configs = result.unwrap_or_default();
         let Resource { resource_type, resource_name, configuration_keys } = resource;
         if let Some(names) = configuration_keys.filter(|names| !names.is_empty()) {
             configs.retain(|config| names.contains(&config.name));

@@ -61,12 +61,14 @@ async fn completion(session: &Session, (stream, _, to): Handover, deadline: Inst
 
 pub(crate) async fn elect_leaders(Call { session, .. }: Call, request: Request) -> Response {
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.clamp(0, MAX_TIMEOUT) as u64);
-    let (is_named, permitted) = (request.topic_partitions.is_some(), session.require(PLACEMENT_TAG));
+    let is_named = request.topic_partitions.is_some();
+    let permitted = session.require(PLACEMENT_TAG);
     let named = request.topic_partitions.map(|topics| topics.into_iter().map(|it| (it.topic, it.partitions)));
     // All handovers start before the first is awaited.
     let mut started = Vec::new();
     for (name, indexes) in named_or_all(&session, named) {
-        let (topic, mut plans) = (permitted.clone().and(session.topic(&name).await), Vec::new());
+        let topic = permitted.clone().and(session.topic(&name).await);
+        let mut plans = Vec::new();
         for index in indexes {
             let planned = match partition_of(&topic, index) {
                 Ok(partition) => plan(&session, partition, request.election_type).await,

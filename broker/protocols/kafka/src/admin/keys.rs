@@ -78,7 +78,8 @@ pub(super) struct Key {
 }
 
 const fn applied(name: &'static str, default: &'static str, kind: Kind, explanation: &'static str) -> Key {
-    let (synonym, argument) = (None, None);
+    let synonym = None;
+    let argument = None;
     Key {
         name,
         default,

@@ -16,7 +16,8 @@ use crate::session::{Call, Session, check_visible};
 
 /// The indexes and streams of the partitions that have a replica on this node.
 fn local_replicas(session: &Session, topic: &Topic) -> BTreeMap<i32, QueueId> {
-    let (node, catalog) = (session.broker().process().node, session.broker().catalog());
+    let node = session.broker().process().node;
+    let catalog = session.broker().catalog();
     let partitions = catalog.numbered_partitions(&session.access.vhost, &topic.name);
     let local = partitions.filter(|(.., queue)| queue.assignment.replicas.contains(&node));
     local.map(|(index, stream, _)| (index as i32, stream)).collect()
@@ -84,7 +85,8 @@ pub(crate) async fn alter(
     }
     let mut response = alter_replica_log_dirs::Response::default();
     for (topic_name, wanted) in distinct_partitions(named, |(index, _)| *index) {
-        let (topic, mut partitions) = (session.topic(&topic_name).await, Vec::new());
+        let topic = session.topic(&topic_name).await;
+        let mut partitions = Vec::new();
         let local = topic.as_ref().map(|topic| local_replicas(&session, topic)).unwrap_or_default();
         for (partition_index, exists) in wanted {
             let error_code = match Failure::fields(&session.open(&topic, partition_index, Verb::Configure).await).0 {

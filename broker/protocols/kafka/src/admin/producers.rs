@@ -33,10 +33,12 @@ fn retry(message: impl ToString) -> Failure {
 }
 
 pub(crate) async fn describe(Call { session, .. }: Call, request: Request) -> Response {
-    let (mut response, mut count) = (Response::default(), 0);
+    let mut response = Response::default();
+    let mut count = 0;
     let named: Vec<_> = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect();
     for (name, indexes) in distinct_partitions(named, |index| *index) {
-        let (topic, mut partitions) = (session.topic(&name).await, Vec::new());
+        let topic = session.topic(&name).await;
+        let mut partitions = Vec::new();
         for indexes in indexes.chunks(CONCURRENCY) {
             let mut asked = Vec::new();
             for &index in indexes {

@@ -133,8 +133,8 @@ pub(crate) async fn alter(
     Call { session, .. }: Call,
     request: alter_client_quotas::Request,
 ) -> alter_client_quotas::Response {
-    let (mut response, mut audit) =
-        (alter_client_quotas::Response::default(), Audit::new(&session, "AlterClientQuotas"));
+    let mut response = alter_client_quotas::Response::default();
+    let mut audit = Audit::new(&session, "AlterClientQuotas");
     for entry in request.entries {
         tokio::task::coop::consume_budget().await;
         let (error_code, error_message) = Failure::fields(&change(&session, &entry, request.validate_only).await);

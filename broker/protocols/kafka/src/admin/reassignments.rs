@@ -66,8 +66,8 @@ async fn reassign(
 }
 
 pub(crate) async fn alter_reassignments(Call { session, .. }: Call, request: alter::Request) -> alter::Response {
-    let (may_resize, mut audit) =
-        (request.allow_replication_factor_change, Audit::new(&session, "AlterPartitionReassignments"));
+    let may_resize = request.allow_replication_factor_change;
+    let mut audit = Audit::new(&session, "AlterPartitionReassignments");
     let (error_code, error_message) = Failure::fields(&session.require(PLACEMENT_TAG));
     let mut response = alter::Response {
         allow_replication_factor_change: may_resize,
@@ -81,7 +81,8 @@ pub(crate) async fn alter_reassignments(Call { session, .. }: Call, request: alt
     }
     let topics = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     for (name, wanted) in distinct_partitions(topics, |partition| partition.partition_index) {
-        let (topic, mut partitions) = (session.topic(&name).await, Vec::new());
+        let topic = session.topic(&name).await;
+        let mut partitions = Vec::new();
         for alter::Partition { partition_index, replicas } in wanted {
             let result = match partition_of(&topic, partition_index) {
                 Ok(partition) => reassign(&session, partition, replicas.as_deref(), may_resize).await,

@@ -66,7 +66,8 @@ pub(crate) async fn describe_scram_credentials(
             None if lists_all => continue,
             None => Err(Failure::new(ErrorCode::RESOURCE_NOT_FOUND, "the user has no SCRAM credentials")),
         };
-        let ((error_code, error_message), credential_infos) = (Failure::fields(&found), found.unwrap_or_default());
+        let (error_code, error_message) = Failure::fields(&found);
+        let credential_infos = found.unwrap_or_default();
         response.results.push(UserResult { user, error_code, error_message, credential_infos });
     }
     response

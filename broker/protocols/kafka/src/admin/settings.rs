@@ -126,7 +126,8 @@ impl Settings {
     }
 
     pub(super) fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Failure> {
-        let (key, value) = (find(name)?, value.ok_or_else(|| invalid(format_args!("'{name}' has no value")))?.trim());
+        let key = find(name)?;
+        let value = value.ok_or_else(|| invalid(format_args!("'{name}' has no value")))?.trim();
         if value.len() > MAX_VALUE {
             return Err(invalid(format_args!("the value of {name} is longer than {MAX_VALUE} bytes")));
         }
@@ -268,7 +269,8 @@ mod tests {
     fn every_default_is_valid_and_survives_in_the_arguments() {
         assert!(KEYS.is_sorted_by_key(|key| key.name));
         let defaults = KEYS.iter().filter(|key| !key.default.is_empty()).map(|key| (key.name, Some(key.default)));
-        let (settings, mut arguments) = (Settings::parse(defaults.clone()).unwrap(), stream());
+        let settings = Settings::parse(defaults.clone()).unwrap();
+        let mut arguments = stream();
         settings.apply(&mut arguments);
         assert_eq!(Settings::of(&arguments), settings);
         defaults.for_each(|(name, default)| assert_eq!(settings.get(name), default));

@@ -124,7 +124,8 @@ pub(crate) async fn create(
     wanted: &create_topics::Topic,
     validate_only: bool,
 ) -> Result<create_topics::TopicResult, Failure> {
-    let (name, live) = (&wanted.name, session.broker().live());
+    let name = &wanted.name;
+    let live = session.broker().live();
     check_name(name)?;
     let brokers = assigned_brokers(wanted)?;
     let partitions = partition_count(session, wanted);
@@ -174,7 +175,9 @@ pub(crate) async fn create_topics(
     Call { session, .. }: Call,
     request: create_topics::Request,
 ) -> create_topics::Response {
-    let (session, budget, validate_only) = (&*session, &PartitionBudget::new(), request.validate_only);
+    let session = &*session;
+    let budget = &PartitionBudget::new();
+    let validate_only = request.validate_only;
     let topics = mark_repeated(request.topics, |topic| topic.name.clone());
     let results = in_order(topics, |(wanted, is_repeated)| async move {
         let result = match is_repeated {
@@ -203,8 +206,11 @@ pub(crate) async fn create_partitions(
     Call { session, .. }: Call,
     request: create_partitions::Request,
 ) -> create_partitions::Response {
-    let (session, budget, validate_only) = (&*session, &PartitionBudget::new(), request.validate_only);
-    let (mut response, mut audit) = (create_partitions::Response::default(), Audit::new(session, "CreatePartitions"));
+    let session = &*session;
+    let budget = &PartitionBudget::new();
+    let validate_only = request.validate_only;
+    let mut response = create_partitions::Response::default();
+    let mut audit = Audit::new(session, "CreatePartitions");
     let topics = mark_repeated(request.topics, |topic| topic.name.clone());
     let mut results = in_order(topics, |(wanted, is_repeated)| async move {
         let result = match is_repeated {
@@ -228,7 +234,8 @@ pub(crate) async fn delete_topics(
     request: delete_topics::Request,
 ) -> delete_topics::Response {
     let session = &*session;
-    let (mut response, mut audit) = (delete_topics::Response::default(), Audit::new(session, "DeleteTopics"));
+    let mut response = delete_topics::Response::default();
+    let mut audit = Audit::new(session, "DeleteTopics");
     let named =
         request.topic_names.into_iter().map(|name| delete_topics::Topic { name: Some(name), ..Default::default() });
     let topics = request.topics.into_iter().chain(named).collect();
@@ -240,7 +247,8 @@ pub(crate) async fn delete_topics(
             }
             let topic = session.topic_by_name_or_id(name.as_deref().unwrap_or_default(), topic_id).await?;
             let command = session.operate(|ops| ops.delete_topic(&topic.name)).await?;
-            (name, topic_id) = (Some(topic.name), session.uuid(topic.id));
+            name = Some(topic.name);
+            topic_id = session.uuid(topic.id);
             session.propose(command).await
         };
         let (error_code, error_message) = Failure::fields(&result.await);

@@ -112,10 +112,12 @@ impl Requests {
     async fn progress(&mut self, is_paused: bool) -> Result<Vec<Bytes>, Fault> {
         std::future::poll_fn(|cx| {
             self.ahead.poll_renewals(cx);
-            let (mut pieces, mut has_progressed) = (Vec::new(), false);
+            let mut pieces = Vec::new();
+            let mut has_progressed = false;
             let starting = self.starting.as_mut().filter(|_| !is_paused);
             if let Some(Poll::Ready(reply)) = starting.map(|starting| starting.as_mut().poll(cx)) {
-                (self.starting, has_progressed) = (None, true);
+                self.starting = None;
+                has_progressed = true;
                 self.replies.push_back(reply);
             }
             while let Some(Poll::Ready(response)) = self.replies.front_mut().map(|reply| reply.as_mut().poll(cx)) {
@@ -218,7 +220,8 @@ impl StateMachine for Open {
             Input::Event(Event::TokenRenewed(result)) => {
                 self.reauthentication.on_verified(result, &self.connection, &mut self.wire)?;
                 // A session has a copy of the token's permissions. Its fetch session ends with it.
-                let (server, advertised) = (Arc::clone(&self.session.server), Arc::clone(&self.session.advertised));
+                let server = Arc::clone(&self.session.server);
+                let advertised = Arc::clone(&self.session.advertised);
                 self.session = Arc::new(Session::new(server, advertised, &mut self.connection.context));
             }
             // The connection has no channels or heartbeats.
@@ -244,7 +247,8 @@ impl StateMachine for Open {
     async fn finish(self: Box<Self>, driver: Driver, fault: Fault) {
         log(&fault);
         let Self { connection, mut requests, mut wire, session, .. } = *self;
-        let (is_listening, limit) = (!matches!(fault, Fault::Lost(_)), close_timeout(connection.context.settings()));
+        let is_listening = !matches!(fault, Fault::Lost(_));
+        let limit = close_timeout(connection.context.settings());
         if !is_listening && !connection.is_paused() {
             // Reading ahead has revealed the end of the input before earlier requests, such as commits, had their turn.
             let catch_up = async {

@@ -128,7 +128,8 @@ fn failed(reason: &str) -> Fault {
 /// Answers SaslAuthenticate with a failure, after which the connection is closed.
 fn refuse(header: &Header, wire: &mut Wire, reason: &str) -> Fault {
     let fault = failed(reason);
-    let (error_code, error_message) = (ErrorCode::SASL_AUTHENTICATION_FAILED, Some(fault.to_string()));
+    let error_code = ErrorCode::SASL_AUTHENTICATION_FAILED;
+    let error_message = Some(fault.to_string());
     let response = sasl_authenticate::Response { error_code, error_message, ..Default::default() };
     wire.send(header.response::<sasl_authenticate::Request>(&response));
     fault

@@ -67,7 +67,8 @@ impl Wire {
     pub(super) fn shrink(&mut self) {
         self.responses.shrink();
         if self.requests.is_empty() {
-            (self.requests, self.last_read) = (BytesMut::new(), 0);
+            self.requests = BytesMut::new();
+            self.last_read = 0;
         }
     }
 }

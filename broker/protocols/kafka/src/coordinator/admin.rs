@@ -69,7 +69,9 @@ async fn all_groups(session: &Session) -> Result<Vec<list_groups::Group>, ErrorC
 }
 
 pub(crate) async fn describe_groups(call: Call, request: describe_groups::Request) -> describe_groups::Response {
-    let (session, version, with_operations) = (&*call.session, call.version, request.include_authorized_operations);
+    let session = &*call.session;
+    let version = call.version;
+    let with_operations = request.include_authorized_operations;
     let groups = in_order(distinct(request.groups), |group_id| async move {
         let described = async {
             let group = session.group(&group_id, Verb::Read).await?;
@@ -165,7 +167,8 @@ pub(crate) async fn delete_groups(
     request: delete_groups::Request,
 ) -> delete_groups::Response {
     let session = &*session;
-    let (mut response, mut audit) = (delete_groups::Response::default(), Audit::new(session, "DeleteGroups"));
+    let mut response = delete_groups::Response::default();
+    let mut audit = Audit::new(session, "DeleteGroups");
     let mut results = in_order(distinct(request.groups_names), |group_id| async move {
         let deleted = async {
             let group = session.group(&group_id, Verb::Configure).await?;

@@ -14,7 +14,8 @@ fn retriable(code: ErrorCode) -> ErrorCode {
 }
 
 pub(crate) async fn join_group(call: Call, request: join_group::Request) -> join_group::Response {
-    let (id, member_id) = (request.group_id.clone(), request.member_id.clone());
+    let id = request.group_id.clone();
+    let member_id = request.member_id.clone();
     let joined = async { call.session.group(&id, Verb::Read).await?.join(request, call.version, call.client()).await };
     joined.await.unwrap_or_else(|error_code| join_group::Response { error_code, member_id, ..Default::default() })
 }

@@ -66,7 +66,8 @@ impl Cluster for Node {
 
     fn term(&self, vhost: &str) -> Option<Term> {
         // The lease is read first: it is renewed only after the catalog is up to date.
-        let (has_lease, process) = (self.clients.broker().expired_lease().is_none(), self.clients.broker().process());
+        let has_lease = self.clients.broker().expired_lease().is_none();
+        let process = self.clients.broker().process();
         let catalog = self.clients.broker().catalog();
         let stream = catalog.coordinator_stream(vhost)?;
         let assignment = &catalog.queue(stream)?.assignment;
@@ -93,7 +94,8 @@ impl Cluster for Node {
     }
 
     fn led_streams(&self, vhost: &str) -> Vec<QueueId> {
-        let (process, catalog) = (self.clients.broker().process(), self.clients.broker().catalog());
+        let process = self.clients.broker().process();
+        let catalog = self.clients.broker().catalog();
         // The streams of a standby site hold the open transactions of the active site.
         let vhost = catalog.vhost(vhost).ok().filter(|_| !warren_catalog::standby::is_passive(&catalog));
         let is_led = |id: &QueueId| {

@@ -86,7 +86,9 @@ pub(crate) async fn heartbeat(call: Call, request: Request) -> Response {
 }
 
 async fn try_heartbeat(call: &Call, request: Request) -> Result<Response, Failure> {
-    let (session, client, epoch) = (&call.session, call.client(), request.member_epoch);
+    let session = &call.session;
+    let client = call.client();
+    let epoch = request.member_epoch;
     let group = session.group(&request.group_id, Verb::Read).await.map_err(explain)?;
     validate(&request, call.version)?;
     let unsupported = || Failure::new(ErrorCode::UNSUPPORTED_ASSIGNOR, "expected the assignor 'uniform' or 'range'");

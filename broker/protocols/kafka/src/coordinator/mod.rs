@@ -76,7 +76,8 @@ impl Session {
 
     /// The streams of a topic's partitions, for each of which the user needs this permission.
     async fn streams_of(&self, topic: &str, indexes: Vec<i32>, verb: Verb) -> Vec<Result<QueueId, ErrorCode>> {
-        let (topic, mut streams) = (self.topic(topic).await, Vec::new());
+        let topic = self.topic(topic).await;
+        let mut streams = Vec::new();
         for index in indexes {
             streams
                 .push(self.open(&topic, index, verb).await.map(|stream| stream.id()).map_err(|failure| failure.code));
@@ -108,7 +109,8 @@ impl Session {
 
     /// The node that coordinates the virtual host. The first call creates the coordinator stream.
     async fn coordinator_node(&self) -> Result<NodeId, Failure> {
-        let (broker, vhost) = (self.broker(), &self.access.vhost);
+        let broker = self.broker();
+        let vhost = &self.access.vhost;
         let unavailable = |reason| Failure::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, reason);
         if self.look_up(|ops| {
             ops.catalog.coordinator_stream(vhost).is_none() && ops.catalog.supports(Capability::StreamState)

@@ -120,7 +120,8 @@ pub(crate) async fn commit(
         };
         selection.add(&session, Verb::Read, name, partitions.into_iter().map(value).collect()).await;
     }
-    let (member_id, instance_id) = (request.member_id, request.group_instance_id);
+    let member_id = request.member_id;
+    let instance_id = request.group_instance_id;
     let caller = Caller { member_id, instance_id, epoch: request.generation_id_or_member_epoch };
     let offsets = std::mem::take(&mut selection.accepted);
     let outcome = async {
@@ -133,7 +134,8 @@ pub(crate) async fn commit(
 pub(crate) async fn fetch(call: Call, request: offset_fetch::Request) -> offset_fetch::Response {
     let offset_fetch::Request { group_id, topics, groups, require_stable } = request;
     if call.version >= 8 {
-        let (mut response, mut size) = (offset_fetch::Response::default(), 0);
+        let mut response = offset_fetch::Response::default();
+        let mut size = 0;
         for group in distinct_by(groups, |group| group.group_id.clone()) {
             // Clients ask again for the groups that have this error.
             let found = match size < MAX_FETCH_BYTES {
@@ -142,7 +144,8 @@ pub(crate) async fn fetch(call: Call, request: offset_fetch::Request) -> offset_
             };
             let partitions = found.iter().flatten().flat_map(|topic| &topic.partitions);
             size += partitions.map(|it| size_of_val(it) + it.metadata.as_ref().map_or(0, String::len)).sum::<usize>();
-            let (group_id, error_code) = (group.group_id, code_of(&found));
+            let group_id = group.group_id;
+            let error_code = code_of(&found);
             response.groups.push(offset_fetch::GroupResult { group_id, error_code, topics: found.unwrap_or_default() });
         }
         return response;
@@ -262,7 +265,8 @@ pub(crate) async fn delete(Call { session, .. }: Call, request: offset_delete::R
         if state.is_none() && !has_offsets(&session, group).await? {
             return Err(ErrorCode::GROUP_ID_NOT_FOUND);
         }
-        let (mut selection, mut topics) = (Selection::new(), Vec::new());
+        let mut selection = Selection::new();
+        let mut topics = Vec::new();
         for offset_delete::Topic { name, partitions } in request.topics {
             let is_used =
                 state.as_ref().map_or(Some(false), |it| it.subscribes_to(&name)).ok_or(ErrorCode::NON_EMPTY_GROUP)?;

@@ -51,7 +51,8 @@ pub(crate) async fn add_partitions(
     call: Call,
     request: add_partitions_to_txn::Request,
 ) -> add_partitions_to_txn::Response {
-    let (session, mut selection) = (&call.session, Selection::new());
+    let session = &call.session;
+    let mut selection = Selection::new();
     for add_partitions_to_txn::Topic { name, partitions } in request.topics {
         selection.add(session, Verb::Write, name, partitions.into_iter().map(|index| (index, Ok(()))).collect()).await;
     }
@@ -84,7 +85,8 @@ pub(crate) async fn add_offsets(call: Call, request: add_offsets_to_txn::Request
 }
 
 pub(crate) async fn commit_offsets(call: Call, request: txn_offset_commit::Request) -> txn_offset_commit::Response {
-    let (session, mut selection) = (&call.session, Selection::new());
+    let session = &call.session;
+    let mut selection = Selection::new();
     for txn_offset_commit::Topic { name, partitions } in request.topics {
         let value = |it: txn_offset_commit::Partition| {
             (
@@ -132,7 +134,8 @@ pub(crate) struct Producing {
 
 impl Producing {
     pub(crate) async fn of(call: &Call, request: &produce::Request) -> Self {
-        let (session, mut streams) = (&call.session, Vec::new());
+        let session = &call.session;
+        let mut streams = Vec::new();
         if request.transactional_id.is_some() && call.version >= IMPLICIT_PRODUCE {
             for data in &request.topic_data {
                 let topic = session.cached_topic(&data.name, data.topic_id).await;
@@ -253,7 +256,8 @@ async fn try_list(
     let all = session.server.coordinator.transactions(&session.access.vhost).await;
     let now = warren_broker::clock::wall();
     let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
-    let (producers, mut listed) = (BTreeSet::from_iter(&request.producer_id_filters), Vec::new());
+    let producers = BTreeSet::from_iter(&request.producer_id_filters);
+    let mut listed = Vec::new();
     for (id, it) in all.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)? {
         let is_older = |limit| it.started.is_some_and(|started| now.saturating_sub(started) > limit);
         let is_wanted = (states.is_empty() || states.contains(it.state()))
@@ -261,7 +265,8 @@ async fn try_list(
             && u64::try_from(request.duration_filter).ok().is_none_or(is_older)
             && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&id));
         if is_wanted && session.may(Verb::Write, &id).await {
-            let (producer_id, transaction_state) = (it.producer.id, it.state().to_owned());
+            let producer_id = it.producer.id;
+            let transaction_state = it.state().to_owned();
             listed.push(list_transactions::Transaction { transactional_id: id, producer_id, transaction_state });
         }
     }

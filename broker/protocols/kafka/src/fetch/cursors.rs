@@ -75,7 +75,8 @@ impl Cursor {
 
     /// Closes the stream. The next request opens it again.
     pub(super) fn fail(&mut self, error: StreamError) {
-        (self.stream, self.watch) = (None, None);
+        self.stream = None;
+        self.watch = None;
         self.error = match error {
             // Clients refresh their metadata and retry after this error.
             StreamError::Unavailable => ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -170,7 +171,8 @@ impl Cursors {
             let opened = open(session, key).await;
             cursor.error = opened.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
             if opened.as_ref().ok().map(Stream::id) != cursor.stream.as_ref().map(Stream::id) {
-                (cursor.stream, cursor.watch) = (opened.ok(), None);
+                cursor.stream = opened.ok();
+                cursor.watch = None;
             }
         }
     }
@@ -181,7 +183,8 @@ impl Cursors {
         let Some(cursor) = self.all.get_mut(key) else { return };
         let is_needed = cursor.watch.is_none() && cursor.is_at_end(next, self.isolation);
         let Some(stream) = cursor.stream.as_ref().filter(|_| is_needed) else { return };
-        let (key, deadline) = (key.clone(), Instant::now() + WATCH_TIME + SLOW_PARTITION);
+        let key = key.clone();
+        let deadline = Instant::now() + WATCH_TIME + SLOW_PARTITION;
         let changed = timeout_at(deadline, stream.changed(cursor.bounds, self.isolation, WATCH_TIME));
         let change: Boxed<Change> =
             Box::pin(async move { (key, changed.await.unwrap_or(Err(StreamError::Unavailable))) });

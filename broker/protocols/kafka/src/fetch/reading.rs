@@ -95,7 +95,8 @@ impl<'a> Reading<'a> {
 
     /// The cursor of an active partition, if a read may add to its part.
     fn unread(&self, index: usize) -> Option<&Cursor> {
-        let (part, cursor) = (&self.parts[index], self.cursors.all.get(&self.cursors.active[index])?);
+        let part = &self.parts[index];
+        let cursor = self.cursors.all.get(&self.cursors.active[index])?;
         (cursor.stream.is_some()
             && !part.is_full
             && !part.is_paused
@@ -119,7 +120,8 @@ impl<'a> Reading<'a> {
         let mut indexes = (0..self.parts.len()).peekable();
         while indexes.peek().is_some() {
             let room = self.max_bytes.saturating_sub(self.size);
-            let (mut reads, mut reserved) = (Vec::new(), 0);
+            let mut reads = Vec::new();
+            let mut reserved = 0;
             // Once the response is full, the remaining partitions report only their bounds.
             while let Some(index) = indexes.next_if(|_| reserved < room || room == 0) {
                 let Some(Cursor { stream: Some(stream), max_bytes, .. }) = self.unread(index) else { continue };
@@ -128,7 +130,8 @@ impl<'a> Reading<'a> {
                 let max_bytes =
                     if is_paused { 0 } else { max_bytes.saturating_sub(served.size()).min(room - reserved) };
                 reserved += max_bytes;
-                let (from, isolation) = (Start::Offset(Offset(*next)), self.cursors.isolation);
+                let from = Start::Offset(Offset(*next));
+                let isolation = self.cursors.isolation;
                 reads.push((index, stream.fetch(Fetch { max_bytes: max_bytes as u32, isolation, ..Fetch::new(from) })));
                 self.parts[index].is_paused = is_paused;
             }
@@ -172,7 +175,8 @@ impl<'a> Reading<'a> {
         }
         self.scratch.reserve(Served::SCRATCH_PER_BATCH * fetched.messages.len());
         for stored in fetched.messages {
-            let (before, weight) = (part.served.size(), stored.message.body.len());
+            let before = part.served.size();
+            let weight = stored.message.body.len();
             // The first batch may exceed its partition's limit, and in an empty response the total limit as well.
             let exceeds = |size: usize, limit| size > 0 && size + weight > limit;
             if exceeds(before, cursor.max_bytes) || exceeds(self.size, self.max_bytes) {
@@ -180,7 +184,8 @@ impl<'a> Reading<'a> {
                 return;
             }
             let timestamp = stored.timestamp().cast_signed();
-            let (offset, mut message) = (stored.offset.0, stored.message);
+            let offset = stored.offset.0;
+            let mut message = stored.message;
             if message.envelope.format() == Format::STREAM_BATCH {
                 // A large batch is converted in parts, and this fetch may continue one.
                 message.skip_to(offset, part.next);
@@ -205,8 +210,8 @@ impl<'a> Reading<'a> {
     }
 
     fn finish(self) -> Vec<TopicResponse> {
-        let (mut topics, mut has_records) =
-            (Vec::<(Arc<(String, Uuid)>, Vec<_>)>::new(), Vec::with_capacity(self.parts.len()));
+        let mut topics = Vec::<(Arc<(String, Uuid)>, Vec<_>)>::new();
+        let mut has_records = Vec::with_capacity(self.parts.len());
         for (key, part) in self.cursors.active.iter().zip(self.parts) {
             has_records.push(part.served.size() > 0);
             let Some(cursor) = self.cursors.all.get_mut(key) else { continue };
@@ -234,7 +239,8 @@ impl Part {
             cursor.reported = None;
             return (PartitionData { partition_index, error_code: cursor.error, ..Default::default() }, true);
         }
-        let (records, Bounds { first, stable, end, .. }) = (self.served.finish(self.next), cursor.bounds);
+        let records = self.served.finish(self.next);
+        let Bounds { first, stable, end, .. } = cursor.bounds;
         let version = cursor.bounds.version();
         let is_news = cursor.reported.replace(version) != Some(version) || records.size() > 0;
         self.aborted.sort_by_key(|(_, first)| *first);

@@ -335,8 +335,8 @@ impl Session {
 
     /// Sends the next packet that must precede all new messages. Returns false if there is none.
     fn catch_up(&mut self) -> bool {
-        let (State { releases, resends, replays, subscriptions, outbound, .. }, out) =
-            (&mut self.state, &mut self.wire.out);
+        let State { releases, resends, replays, subscriptions, outbound, .. } = &mut self.state;
+        let out = &mut self.wire.out;
         if let Some(offset) = releases.pop_front() {
             let selection = Selection { qos: QoS::ExactlyOnce, ..Selection::default() };
             outbound.send(
@@ -374,7 +374,8 @@ impl Session {
 
     #[inline]
     fn send_direct(&mut self, run: &Run) {
-        let (State { subscriptions, outbound, .. }, out) = (&mut self.state, &mut self.wire.out);
+        let State { subscriptions, outbound, .. } = &mut self.state;
+        let out = &mut self.wire.out;
         if run.is_plain() && !subscriptions.has_individual() && run.max_len() <= out.max_packet_size {
             let version = out.version;
             out.sent.publishes += run.count() as u64;

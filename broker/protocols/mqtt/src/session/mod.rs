@@ -170,7 +170,9 @@ impl StateMachine for Session {
 impl Session {
     pub(crate) fn new(server: Arc<MqttServer>, wire: Wire, opened: Opened) -> Self {
         let Opened { connection, connect, claim, is_persistent, subscriptions } = opened;
-        let (config, properties, publisher) = (&server.config, &connect.properties, publisher_id(&connect.client_id));
+        let config = &server.config;
+        let properties = &connect.properties;
+        let publisher = publisher_id(&connect.client_id);
         let quota = properties.receive_maximum().unwrap_or(u16::MAX).min(config.prefetch).clamp(1, MAX_IN_FLIGHT);
         let aliases = properties.topic_alias_maximum().unwrap_or(0).min(config.topic_alias_maximum);
         let outbound = Outbound::new(quota, aliases, publisher, claim.first_unsent());
@@ -212,7 +214,8 @@ impl Session {
 
     /// Fails if the user may no longer make one of the subscriptions. The next `CONNECT` removes it from the session.
     fn check_subscriptions(&mut self) -> Result<(), Fault> {
-        let (ctx, subscriptions) = (&mut self.connection.context, &self.state.subscriptions);
+        let ctx = &mut self.connection.context;
+        let subscriptions = &self.state.subscriptions;
         if subscriptions.len() == 0 || self.closing.is_some() {
             return Ok(());
         }

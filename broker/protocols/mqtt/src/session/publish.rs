@@ -93,9 +93,12 @@ impl Inbound {
 impl Session {
     #[inline]
     pub(super) fn on_publish(&mut self, mut publish: Publish) -> Result<(), Fault> {
-        let (config, inbound) = (&self.server.config, &mut self.inbound);
+        let config = &self.server.config;
+        let inbound = &mut self.inbound;
         inbound.aliases.resolve(&mut publish, config.topic_alias_maximum)?;
-        let (id, qos, name) = (publish.id, publish.qos, publish.topic_str());
+        let id = publish.id;
+        let qos = publish.qos;
+        let name = publish.topic_str();
         topic::check_name(name).map_err(|error| Fault::new(Reason::TOPIC_NAME_INVALID, error))?;
         if qos == QoS::ExactlyOnce && self.wire.out.is_v5() {
             inbound.unanswered += 1;
@@ -169,7 +172,8 @@ impl Session {
             self.state.replays.preserve(publication.topic, self.claim.get(publication.topic).as_ref());
         }
         let retaining = (is_routed && publication.retain).then(|| MaybeDone::Future(self.claim.retain(&publication)));
-        let (publication, is_repeat) = (is_routed.then_some(encoded), receipt == Receipt::Uncertain);
+        let publication = is_routed.then_some(encoded);
+        let is_repeat = receipt == Receipt::Uncertain;
         self.inbound.hold(HeldPublish { answer, publication, is_repeat, retaining });
         Ok(())
     }
@@ -192,7 +196,8 @@ impl Session {
             self.inbound.held_bytes -= held.weight();
             if let Err(fault) = result {
                 // The client resends the later messages after this one, so they must not overtake it.
-                (self.inbound.held, self.inbound.held_bytes) = (VecDeque::new(), 0);
+                self.inbound.held = VecDeque::new();
+                self.inbound.held_bytes = 0;
                 return Err(fault);
             }
         }

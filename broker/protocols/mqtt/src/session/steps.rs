@@ -91,7 +91,8 @@ impl Session {
             Step::AwaitRouted | Step::AwaitConfirmed | Step::AwaitStored(_) => {}
             Step::RecordHistory(filters) => self.record_history(filters),
             Step::CreateQueue => {
-                let (bindings, is_persistent) = (self.bindings(true), self.is_persistent);
+                let bindings = self.bindings(true);
+                let is_persistent = self.is_persistent;
                 self.start(async move {
                     Ok(bindings.create_queue(is_persistent).await.map(|()| vec![Step::ConsumeSession])?)
                 });
@@ -252,7 +253,8 @@ impl Session {
 
     fn is_abandoned(&self, filter: &str) -> bool {
         let ctx = &self.connection.context;
-        let (catalog, vhost) = (ctx.broker().catalog(), &ctx.access().vhost);
+        let catalog = ctx.broker().catalog();
+        let vhost = &ctx.access().vhost;
         catalog.queue_named(vhost, &queues::group_queue(filter)).is_ok()
             && !queues::has_members(&catalog, vhost, &self.server.config.exchange, filter)
     }
@@ -263,9 +265,11 @@ impl Session {
         if !self.state.subscriptions.has_direct() || self.closing.is_some() {
             return self.subscriber = None;
         }
-        let (ctx, config) = (&self.connection.context, &self.server.config);
+        let ctx = &self.connection.context;
+        let config = &self.server.config;
         let subscriber = self.subscriber.get_or_insert_with(|| {
-            let (vhost, buffer) = (&ctx.access().vhost, config.subscriber_buffer.get() as usize);
+            let vhost = &ctx.access().vhost;
+            let buffer = config.subscriber_buffer.get() as usize;
             let spool = ctx.settings().spool.clone();
             Box::new(Subscriber::new(ctx.broker().routing().subscribers(), vhost, &config.exchange, buffer, spool))
         });

@@ -85,7 +85,8 @@ impl Session {
         let is_change = |wanted: &&Wanted| self.state.subscriptions.get(&wanted.filter) != Some(wanted.options);
         let changed = request.wanted.iter().filter(is_change).map(|wanted| wanted.filter.clone());
         steps.push(Step::RecordHistory(changed.collect()));
-        let (has_queue, is_persistent) = (self.has_queue, self.is_persistent);
+        let has_queue = self.has_queue;
+        let is_persistent = self.is_persistent;
         let disconnects_unauthorized = self.server.config.disconnect_on_unauthorized;
         steps.push(Step::Subscribe(Box::new(Request {
             has_queue,
@@ -144,11 +145,13 @@ impl Session {
 
     fn add_packet(&self, draft: &mut Draft, subscribe: &Subscribe) {
         let Draft { request: Request { packets, wanted, .. }, indexes, new_count, new_weight, steps } = draft;
-        let (subscriptions, max_count) = (&self.state.subscriptions, self.server.config.max_subscriptions as usize);
+        let subscriptions = &self.state.subscriptions;
+        let max_count = self.server.config.max_subscriptions as usize;
         let max_weight = max_count.saturating_mul(AVERAGE_WEIGHT).max(MIN_TOTAL_WEIGHT);
         let mut slots = Vec::new();
         for entry @ (filter, asked) in &subscribe.filters {
-            let (options, is_shared) = (self.options(subscribe, entry), is_shared(filter));
+            let options = self.options(subscribe, entry);
+            let is_shared = is_shared(filter);
             let is_new = subscriptions.get(filter).is_none() && !indexes.contains_key(filter);
             if is_new {
                 let total_weight = subscriptions.weight() + *new_weight + weight(filter);
@@ -157,7 +160,8 @@ impl Session {
                     slots.push((None, options.qos));
                     continue;
                 }
-                (*new_count, *new_weight) = (*new_count + 1, *new_weight + weight(filter));
+                *new_count = *new_count + 1;
+                *new_weight = *new_weight + weight(filter);
                 steps.extend(is_shared.then(|| Step::DropAbandonedGroup(filter.clone())));
             }
             let index = *indexes.entry(filter.clone()).or_insert_with(|| {
@@ -178,7 +182,8 @@ impl Session {
     /// The client's earlier publishes still reach the subscriptions that it ends.
     pub(super) fn on_unsubscribe(&mut self, unsubscribe: Unsubscribe) {
         let is_valid = |packet: &Unsubscribe| packet.filters.iter().all(|filter| check_filter(filter).is_ok());
-        let (filters, may_continue) = (unsubscribe.filters.len(), is_valid(&unsubscribe));
+        let filters = unsubscribe.filters.len();
+        let may_continue = is_valid(&unsubscribe);
         let mut packets = vec![unsubscribe];
         let following = self.take_following(filters, |_, packet| match packet {
             Packet::Unsubscribe(next) if may_continue && is_valid(next) => {
@@ -194,7 +199,10 @@ impl Session {
     }
 
     pub(super) fn unsubscribe(&mut self, packets: &[Unsubscribe]) -> Result<(), Fault> {
-        let (mut replies, mut steps, mut bound, mut seen) = (Vec::new(), Vec::new(), Vec::new(), FxHashSet::default());
+        let mut replies = Vec::new();
+        let mut steps = Vec::new();
+        let mut bound = Vec::new();
+        let mut seen = FxHashSet::default();
         for packet in packets {
             let mut reasons = Vec::new();
             for filter in &packet.filters {
@@ -245,7 +253,8 @@ impl Request {
 
     /// Changes the catalog, and returns the steps that complete the request.
     pub(super) async fn run(mut self, bindings: Bindings) -> Result<Vec<Step>, Fault> {
-        let (mut results, mut taken) = (Vec::with_capacity(self.wanted.len()), 0);
+        let mut results = Vec::with_capacity(self.wanted.len());
+        let mut taken = 0;
         for Asked { end, .. } in &self.packets {
             let start = results.len();
             for Wanted { filter, options, .. } in &self.wanted[start..*end] {
@@ -264,7 +273,8 @@ impl Request {
         let mut stored: Vec<_> = self.wanted.iter().zip(&mut results).filter(is_stored).collect();
         let creates_queue = !self.has_queue && !stored.is_empty();
         let queue = if creates_queue { bindings.create_queue(self.is_persistent).await } else { Ok(()) };
-        let (bindings, queue) = (&bindings, &queue);
+        let bindings = &bindings;
+        let queue = &queue;
         for batch in stored.chunks_mut(MAX_CHANGES) {
             join_all(batch.iter_mut().map(|(wanted, result)| async move {
                 **result = match queue {

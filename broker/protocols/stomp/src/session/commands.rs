@@ -70,10 +70,12 @@ impl Session {
     }
 
     fn subscribe(&mut self, frame: &Frame) -> Result<(), Fault> {
-        let (ctx, id) = (&self.connection.context, frame.header("id"));
+        let ctx = &self.connection.context;
+        let id = frame.header("id");
         let destination = destinations::parse(ctx, &headers::destination(frame)?)?;
         let tag = consumer_tag(id, frame.header("destination"))?;
-        let (mode, arguments) = (AckMode::of(frame)?, headers::consumer_arguments(frame, &destination)?);
+        let mode = AckMode::of(frame)?;
+        let arguments = headers::consumer_arguments(frame, &destination)?;
         let default = ctx.settings().default_prefetch;
         let prefetch = frame.header("prefetch-count").map_or(Ok(default), |count| number(b"prefetch-count", count))?;
         let bound = |exchange: &str, key: &str| {
@@ -89,7 +91,8 @@ impl Session {
         };
         self.state.subscriptions.add(&tag, id, mode)?.owns_queue = bind.is_some();
         self.state.steps.push_back(Step::AwaitConfirms);
-        let (no_ack, declare) = (mode == AckMode::Auto, declare.map(Box::new));
+        let no_ack = mode == AckMode::Auto;
+        let declare = declare.map(Box::new);
         if let Some(declare) = declare.clone() {
             self.state.steps.push_back(Step::CheckNewConsumer(queue.clone(), bind.clone().map(Box::new)));
             self.state.steps.push_back(Step::CheckArguments {

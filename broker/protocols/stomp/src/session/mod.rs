@@ -135,7 +135,8 @@ impl Session {
                 self.run_step(step)?;
                 continue;
             }
-            (self.current, self.restarts) = (None, 0);
+            self.current = None;
+            self.restarts = 0;
             let translated = match self.disconnect.is_none().then(|| self.wire.frames.next_frame()) {
                 None | Some(Ok(None)) => break,
                 Some(Ok(frame)) => {
@@ -193,8 +194,8 @@ impl Session {
     ) -> Result<(), Fault> {
         let channel = if number == MAIN_CHANNEL { Some(&mut self.main) } else { self.committer.as_deref_mut() };
         let Some(channel) = channel else { return Ok(()) };
-        let (was_waiting, mut sink) =
-            (channel.is_waiting(), Encoder { out: &mut self.wire.out, state: &mut self.state });
+        let was_waiting = channel.is_waiting();
+        let mut sink = Encoder { out: &mut self.wire.out, state: &mut self.state };
         let Err(error) = call(channel, &mut self.connection.context, &mut sink) else { return Ok(()) };
         if !was_waiting || channel.is_waiting() {
             return Err(self.with_receipt(error.into()));

@@ -83,7 +83,8 @@ impl Session {
     /// use, or after its queue was deleted.
     #[inline]
     fn resolve(&mut self, frame: &Frame, destination: &[u8]) -> Result<(ShortStr, ShortStr), Fault> {
-        let (Targets { by_destination, turn, .. }, ctx) = (&mut self.targets, &mut self.connection.context);
+        let Targets { by_destination, turn, .. } = &mut self.targets;
+        let ctx = &mut self.connection.context;
         if let Some(target) = by_destination.get_mut(destination) {
             let exists = || destinations::is_usable(ctx, target.routing_key.as_str());
             if target.checked_in.is_none_or(|checked| checked == *turn || exists()) {
@@ -104,7 +105,8 @@ impl Session {
             Destination::Topic(key) => (&*self.state.server.config.topic_exchange, key, None),
             Destination::Exchange(exchange, key) => (&**exchange, key, None),
         };
-        let (exchange, routing_key) = (ShortStr::truncated(exchange), ShortStr::truncated(routing_key));
+        let exchange = ShortStr::truncated(exchange);
+        let routing_key = ShortStr::truncated(routing_key);
         if by_destination.len() == MAX_TARGETS {
             by_destination.clear();
         }

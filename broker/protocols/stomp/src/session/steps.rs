@@ -108,7 +108,8 @@ impl Session {
 
     fn execute(&mut self, step: Step) -> Result<(), ChannelError> {
         let Self { main, committer, state, current, .. } = self;
-        let (ctx, sink) = (&mut self.connection.context, &mut Encoder { out: &mut self.wire.out, state });
+        let ctx = &mut self.connection.context;
+        let sink = &mut Encoder { out: &mut self.wire.out, state };
         let receipt = || current.as_ref().and_then(|frame| frame.header("receipt"));
         match step {
             Step::Translate | Step::AwaitConfirms | Step::Fail(_) => {}

@@ -102,7 +102,9 @@ impl Session {
     }
 
     pub(super) fn commit(&mut self, frame: &Frame) -> Result<(), Fault> {
-        let (mut staged, mut receipts, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+        let mut staged = Vec::new();
+        let mut receipts = Vec::new();
+        let mut settled = Vec::new();
         for (action, receipt) in self.transactions.end(frame)?.actions {
             match action {
                 Action::Publish(publish) => staged.push(Step::Stage(publish)),

@@ -68,7 +68,8 @@ impl DeclaredPublisher {
     fn answer(&mut self, out: &mut Output) -> bool {
         let mut is_usable = true;
         for (result, publishing_ids) in self.answered.drain(..) {
-            let (id, frames) = (self.report.id, publishing_ids.chunks(self.ids_per_frame));
+            let id = self.report.id;
+            let frames = publishing_ids.chunks(self.ids_per_frame);
             match result {
                 Ok(_) => {
                     self.report.confirmed += publishing_ids.len() as u64;
@@ -187,7 +188,8 @@ impl Session {
 
     /// `check` gets each entry with its position in the frame.
     fn stage(&mut self, publish: &Publish, mut check: impl FnMut(usize, &Entry<'_>) -> Result<(), Malformed>) {
-        let (id, out) = (publish.publisher, &mut self.wire.out);
+        let id = publish.publisher;
+        let out = &mut self.wire.out;
         let Some(publisher) = self.work.publishers.get_mut(&id) else {
             return out.publish_error(id, publish.entries().map(|it| it.publishing_id), Code::PublisherDoesNotExist);
         };

@@ -73,8 +73,8 @@ impl Session {
         }
         let streams = self.streams.clone();
         let open = async move {
-            let (stream, author) =
-                (streams.open(&name, Verb::Read).await?, streams.author(Verb::Read, &reference).await);
+            let stream = streams.open(&name, Verb::Read).await?;
+            let author = streams.author(Verb::Read, &reference).await;
             Ok::<_, StreamError>((stream, (reference, author)))
         };
         self.wait(open, move |session, opened| match opened {

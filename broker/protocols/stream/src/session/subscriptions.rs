@@ -71,7 +71,8 @@ impl Subscription {
         if let Source::Fetching(fetch) = &mut self.source
             && let Poll::Ready((reader, result)) = fetch.as_mut().poll(cx)
         {
-            (self.source, is_ready) = (Source::Idle(reader), true);
+            self.source = Source::Idle(reader);
+            is_ready = true;
             match result {
                 Ok(Fetched { messages, bounds, next, .. }) => {
                     // Clients wait for this offset, so it must not be that of a final transaction marker.
@@ -163,9 +164,12 @@ impl Session {
                 credit: credit.into(),
                 ..SubscriptionReport::default()
             };
-            let (mut chunks, changes) = (Chunks::new(fetch.filter.clone()), Vec::new());
+            let mut chunks = Chunks::new(fetch.filter.clone());
+            let changes = Vec::new();
             chunks.start_at(fetch.from);
-            let (committed, is_lost, update) = (0, false, None);
+            let committed = 0;
+            let is_lost = false;
+            let update = None;
             Ok(Subscription { stream, subscriber, fetch, source, chunks, committed, changes, is_lost, update, report })
         };
         self.wait(subscribed, move |session, subscribed| match subscribed {
@@ -244,7 +248,8 @@ impl Session {
     pub(super) fn deliver(&mut self) {
         let context = &self.connection.context;
         let frame_max = context.info().tuning.frame_max as usize;
-        let (max_chunk, out) = (MAX_CHUNK.min(frame_max.saturating_sub(DELIVER_OVERHEAD)), &mut self.wire.out);
+        let max_chunk = MAX_CHUNK.min(frame_max.saturating_sub(DELIVER_OVERHEAD));
+        let out = &mut self.wire.out;
         let mut has_more = true;
         // A full output would pause the input, and with it the client's requests.
         let budget = (context.settings().output_budget / 2).saturating_sub(self.connection.spooled());

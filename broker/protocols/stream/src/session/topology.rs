@@ -101,9 +101,11 @@ impl Session {
 
     /// Names each stream's leader and its other in-sync replicas. If the leader has no listener, this node stands in.
     pub(super) fn metadata(&mut self, reply: Reply, names: &[String]) {
-        let (broker, advertised) = (self.connection.context.broker(), &self.server.settings.advertised);
+        let broker = self.connection.context.broker();
+        let advertised = &self.server.settings.advertised;
         let client = self.connection.context.info();
-        let (here, endpoints) = (broker.process().node, advertised.endpoints_for(client, broker));
+        let here = broker.process().node;
+        let endpoints = advertised.endpoints_for(client, broker);
         let host = advertised.host_for(client);
         let others = endpoints.iter().filter(|endpoint| endpoint.node != here);
         let others = others.map(|endpoint| (endpoint.node, Broker { host: &endpoint.host, port: endpoint.port }));
@@ -139,7 +141,8 @@ impl Session {
 
     /// Names the streams that an exchange routes a key to.
     pub(super) fn route(&mut self, reply: Reply, exchange: &str, routing_key: &str) {
-        let (broker, vhost) = (self.connection.context.broker(), &self.connection.context.info().vhost);
+        let broker = self.connection.context.broker();
+        let vhost = &self.connection.context.info().vhost;
         let Some(queues) = broker.routing().route(vhost, exchange, &[routing_key], None) else {
             return self.respond(reply, Code::StreamDoesNotExist);
         };

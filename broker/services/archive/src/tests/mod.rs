@@ -97,8 +97,11 @@ async fn pass(seconds: u64) {
 async fn the_window_stays_restorable_under_faults_and_leftovers_are_deleted() {
     for seed in 0..5 {
         println!("seed {seed}");
-        let (world, mut random) = (World::new(seed), StdRng::seed_from_u64(seed));
-        let (node, queues, mut points) = (&world.node, [QUEUE, QUEUE.next()], Vec::new());
+        let world = World::new(seed);
+        let mut random = StdRng::seed_from_u64(seed);
+        let node = &world.node;
+        let queues = [QUEUE, QUEUE.next()];
+        let mut points = Vec::new();
         queues.iter().for_each(|queue| node.change(*queue, |_, _| ()));
         for step in 0..200 {
             node.state.lock().fault_rate = if step % 100 > 90 { 1.0 } else { 0.03 };
@@ -277,7 +280,8 @@ async fn the_entries_that_another_branch_needs_stay_for_the_window() {
 
 #[tokio::test(start_paused = true)]
 async fn a_deleted_queue_stays_for_the_window_and_foreign_objects_stay_forever() {
-    let (world, queues) = (World::new(0), [QUEUE, QUEUE.with_partition(1)]);
+    let world = World::new(0);
+    let queues = [QUEUE, QUEUE.with_partition(1)];
     let foreign = [(CLUSTER, QueueId(9)), (CLUSTER + 1, QUEUE)].map(|it| keys::queue_directory(it.0, it.1) + "/a");
     for key in &foreign {
         world.bucket.put(key, "a".into()).await.unwrap();
@@ -325,7 +329,8 @@ async fn nothing_is_uploaded_to_the_wrong_bucket() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_and_busy_queues_are_uploaded_again_to_an_empty_or_outdated_bucket() {
-    let (node, queues) = (FakeNode::new(0), [QUEUE, QUEUE.next()]);
+    let node = FakeNode::new(0);
+    let queues = [QUEUE, QUEUE.next()];
     let [first, second] = [(); 2].map(|()| Bucket::in_memory_with(|| true));
     node.change(queues[0], Log::publish);
     for bucket in [first.clone(), second, first] {
@@ -348,7 +353,8 @@ async fn idle_and_busy_queues_are_uploaded_again_to_an_empty_or_outdated_bucket(
 
 #[tokio::test(start_paused = true)]
 async fn an_archived_queue_without_a_bucket_is_an_error() {
-    let (node, archiver) = (FakeNode::new(0), Archiver::new(None, SETTINGS));
+    let node = FakeNode::new(0);
+    let archiver = Archiver::new(None, SETTINGS);
     tokio::spawn(archiver.clone().run_on(node.clone(), CLUSTER));
     pass(2).await;
     assert_eq!(archiver.status().error, None);
@@ -371,7 +377,8 @@ fn an_anchor_is_old_and_of_this_log() {
     let mut archive = Archive::default();
     let run = |nonce, first, last| Run { writer: writer(nonce), first: Index(first), last: Index(last) };
     archive.runs = vec![run(1, 1, 10), run(2, 11, 20)];
-    (archive.end, archive.checkpoint) = (Index(20), Some(unreached.checkpoint));
+    archive.end = Index(20);
+    archive.checkpoint = Some(unreached.checkpoint);
     assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 14), [inherited]);
     assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 30), [own, inherited]);
     assert_eq!(sweep::anchors(&listed, &archive, writer(2), false, 30), [unreached, own, inherited]);

@@ -92,7 +92,8 @@ impl Log {
     }
 
     fn apply(&mut self, change: &Change, now: u64) {
-        let (start, note) = (self.progress().unarchived.start, self.append(now));
+        let start = self.progress().unarchived.start;
+        let note = self.append(now);
         let archive = self.archive.get_or_insert_default();
         if archive.version == 0 {
             archive.changed = note;
@@ -105,7 +106,8 @@ impl Log {
                     Some(run) if run.writer == writer && run.last.next() == first => run.last = last.index,
                     _ => archive.runs.push(Run { writer, first, last: last.index }),
                 }
-                (archive.end, archive.time) = (last.index, time);
+                archive.end = last.index;
+                archive.time = time;
             }
             Change::Checkpointed(checkpoint) => archive.checkpoint = Some(checkpoint),
             Change::Expire(checkpoint) => {
@@ -119,7 +121,8 @@ impl Log {
                 archive.end = archive.offloaded.max(archive.expired);
                 archive.runs.retain(|run| run.first <= archive.end);
                 archive.runs.iter_mut().for_each(|run| run.last = run.last.min(archive.end));
-                (archive.checkpoint, archive.changed) = (None, note.before());
+                archive.checkpoint = None;
+                archive.changed = note.before();
             }
         }
     }
@@ -144,7 +147,8 @@ pub(super) struct FakeNode {
 
 impl FakeNode {
     pub(super) fn new(seed: u64) -> Self {
-        let ((logs, changed, next_queue), random) = (Default::default(), StdRng::seed_from_u64(seed));
+        let (logs, changed, next_queue) = Default::default();
+        let random = StdRng::seed_from_u64(seed);
         let state = State { logs, changed, next_queue, nodes: 1, has_lease: true, fault_rate: 0.0, random };
         Self { state: Arc::new(Mutex::new(state)), started: Instant::now() }
     }

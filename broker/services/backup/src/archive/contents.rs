@@ -87,9 +87,11 @@ impl Backups {
     /// # Errors
     /// The bucket is unavailable.
     pub async fn archive_contents(&self, request: &QueueRequest) -> Result<ArchiveContents, ArchiveError> {
-        let (bucket, &QueueRequest { queue, kind, .. }) = (self.bucket()?, request);
+        let bucket = self.bucket()?;
+        let &QueueRequest { queue, kind, .. } = request;
         let (past, gap) = branches::restore(bucket, request).await?;
-        let (state, is_delay_queue) = (past.replay.state(), kind == Kind::Delayed);
+        let state = past.replay.state();
+        let is_delay_queue = kind == Kind::Delayed;
         let wanted = Wanted { queue, is_delay_queue, has_state: kind == Kind::Stream, has_saved_state: true };
         let mut extraction = Extraction::new(state, wanted);
         let all_entries = || Entries::new(bucket, queue, &past.runs, past.needed, state.applied().index);
@@ -97,7 +99,10 @@ impl Backups {
         while is_delay_queue && let Some((_, entry)) = entries.next().await? {
             extraction.learn(&entry);
         }
-        let (mut entries, mut parts, mut part, mut bytes) = (all_entries(), Vec::new(), None::<PartRequest>, 0);
+        let mut entries = all_entries();
+        let mut parts = Vec::new();
+        let mut part = None::<PartRequest>;
+        let mut bytes = 0;
         let mut previous = Index(0);
         while !extraction.is_complete()
             && let Some((index, entry)) = entries.next().await?
@@ -105,7 +110,8 @@ impl Backups {
             // No part spans a lost object.
             let is_over = bytes >= PART_BYTES || index != previous.next();
             parts.extend(part.take_if(|_| is_over).map(|part| part.finish(&past.runs)));
-            (bytes, previous) = (entry.len() + if part.is_some() { bytes } else { 0 }, index);
+            bytes = entry.len() + if part.is_some() { bytes } else { 0 };
+            previous = index;
             // Bodies that were dropped while archiving was off count as missing.
             extraction.messages(entry, false, |saved| {
                 let begin = || PartRequest { queue, first: index, ..PartRequest::default() };
@@ -131,7 +137,8 @@ impl Backups {
     /// Any of its entries cannot be read.
     pub async fn archive_part(&self, part: &PartRequest) -> Result<Bytes, ArchiveError> {
         let mut entries = Entries::new(self.bucket()?, part.queue, &part.runs, part.first, part.last);
-        let (mut records, mut bytes) = (BytesMut::new(), 0);
+        let mut records = BytesMut::new();
+        let mut bytes = 0;
         while let Some((index, mut entry)) = entries.next().await? {
             if bytes >= PART_BYTES {
                 return Err(ArchiveError::NotRestorable("the requested part is too large".to_owned()));
@@ -139,7 +146,8 @@ impl Backups {
             bytes += entry.len();
             record::add_envelopes(&mut entry, CODEC);
             let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {} ({error})", part.queue));
-            let (time, messages) = (record::time(&entry).map_err(damaged)?, record::messages(&entry).map_err(damaged)?);
+            let time = record::time(&entry).map_err(damaged)?;
+            let messages = record::messages(&entry).map_err(damaged)?;
             for (offset, message) in messages.into_iter().filter(|(offset, _)| part.contains(offset.0)) {
                 let time = part.due.get(&offset.0).copied().unwrap_or(time);
                 Record::Message(Saved { offset, time, message }).encode(&mut records);

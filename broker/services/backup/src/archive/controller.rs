@@ -106,7 +106,8 @@ pub(super) struct Controller<'a> {
 
 impl<'a> Controller<'a> {
     pub(super) fn new(node: &'a RestorePoints, bucket: &'a Bucket, term: u64, started: Moment) -> Self {
-        let (cluster, took_over) = (node.cluster.cluster_number(), clock::wall() + CLOCK_MARGIN);
+        let cluster = node.cluster.cluster_number();
+        let took_over = clock::wall() + CLOCK_MARGIN;
         Self {
             node,
             bucket,
@@ -187,7 +188,8 @@ impl<'a> Controller<'a> {
     /// Continues from the predecessor's marker, and permits deletion if all other markers are those of predecessors.
     async fn compare_markers(&mut self, listed: &BTreeMap<String, Vec<String>>, now: u64) -> Result<(), BucketError> {
         self.others.retain(|directory, other| listed.get(directory).and_then(|keys| keys.last()) == Some(&other.key()));
-        let (own, mut foreign) = (self.marker.directory(), Vec::new());
+        let own = self.marker.directory();
+        let mut foreign = Vec::new();
         for (directory, keys) in listed {
             if *directory == own {
                 continue;
@@ -271,9 +273,11 @@ impl<'a> Controller<'a> {
         if self.applied == Some(*self.node.membership.applied().borrow()) {
             return Ok(());
         }
-        let (node, has_begun) = (self.node.clone(), !self.marker.manifests.is_empty());
+        let node = self.node.clone();
+        let has_begun = !self.marker.manifests.is_empty();
         self.marker.name = globals::cluster_name(&*node.cluster);
-        let (name, first_new) = (self.marker.name.clone(), self.marker.next_queue);
+        let name = self.marker.name.clone();
+        let first_new = self.marker.next_queue;
         let export = warren_tasks::spawn_blocking(move || {
             // The state includes the entries up to the first index, and none after the second one.
             let applied = *node.membership.applied().borrow();
@@ -325,7 +329,8 @@ impl<'a> Controller<'a> {
             self.awaited.take_if(|(_, awaited)| awaited.has_moved(&placement));
             self.placement = Arc::new(placement);
         }
-        (self.applied, self.marker.next_queue) = (Some(applied), next_queue);
+        self.applied = Some(applied);
+        self.marker.next_queue = next_queue;
         Ok(())
     }
 
@@ -338,7 +343,8 @@ impl<'a> Controller<'a> {
                     // After the clock has gone back, the earlier point would vouch for messages that are yet to come.
                     self.marker.point = self.marker.point.filter(|earlier| *earlier <= now).max(Some(point));
                 }
-                (self.awaited, self.stalled_rounds) = (Some(current), 0);
+                self.awaited = Some(current);
+                self.stalled_rounds = 0;
             }
             Err(queue) => {
                 self.awaited.take_if(|_| !self.placement.queues.contains_key(&queue));

@@ -279,7 +279,8 @@ async fn read_page(
     key: &str,
     damage: &mut Vec<String>,
 ) -> Result<Option<StoredPage<Page>>, BucketError> {
-    let (mut intact, mut errors) = (Vec::<StoredPage<Page>>::new(), Vec::new());
+    let mut intact = Vec::<StoredPage<Page>>::new();
+    let mut errors = Vec::new();
     for key in document::copies(key) {
         let page = document::get::<StoredPage<Page>>(bucket, &key).await;
         intact.extend(unless_lost(page, |error| errors.push(error))?);

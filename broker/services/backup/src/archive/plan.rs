@@ -36,7 +36,8 @@ impl Backups {
     /// # Errors
     /// The cluster is ambiguous, the time is outside its window, or the bucket cannot be read.
     pub async fn archive_plan(&self, cluster: Option<&str>, time: Option<u64>) -> Result<ArchivePlan, ArchiveError> {
-        let (bucket, mut damage) = (self.bucket()?, Vec::new());
+        let bucket = self.bucket()?;
+        let mut damage = Vec::new();
         let marker = select_marker(bucket, cluster, time, &mut damage).await?;
         plan(bucket, &marker, time, damage).await
     }
@@ -98,7 +99,8 @@ pub(super) async fn plan(
         };
         ArchivedQueue { id: id.0, vhost, name, request: is_archived.then(|| document::to_json(&request)) }
     });
-    let (cluster, definitions) = (manifest.cluster, manifest.definitions);
+    let cluster = manifest.cluster;
+    let definitions = manifest.definitions;
     Ok(ArchivePlan {
         cluster,
         number: marker.cluster,
@@ -117,11 +119,13 @@ async fn select_marker(
     time: Option<u64>,
     damage: &mut Vec<String>,
 ) -> Result<Marker, ArchiveError> {
-    let (mut choices, mut matching) = (Vec::new(), Vec::new());
+    let mut choices = Vec::new();
+    let mut matching = Vec::new();
     for directory in bucket.directories("").await? {
         let cluster = u64::from_str_radix(&directory, 16).ok().filter(|id| cluster_directory(*id) == directory);
         let Some(cluster) = cluster else { continue };
-        let (mut markers, is_wanted) = (Vec::new(), wanted.is_none_or(|wanted| wanted.starts_with(&directory)));
+        let mut markers = Vec::new();
+        let is_wanted = wanted.is_none_or(|wanted| wanted.starts_with(&directory));
         for keys in marker::list(bucket, cluster).await?.into_values() {
             let marker = marker::newest(bucket, &keys).await;
             markers.extend(unless_lost(marker, |error| damage.extend(is_wanted.then_some(error)))?);
@@ -138,7 +142,8 @@ async fn select_marker(
             }
         }
     }
-    let (url, choices) = (bucket.url(), choices.join(", "));
+    let url = bucket.url();
+    let choices = choices.join(", ");
     // A damaged marker may be that of another cluster.
     let reason = match (matching.pop(), wanted, damage.first()) {
         (Some(marker), ..) if matching.is_empty() && (wanted.is_some() || damage.is_empty()) => return Ok(marker),

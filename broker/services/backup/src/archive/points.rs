@@ -206,12 +206,16 @@ impl RestorePoints {
 
     async fn publish_heads(&self, bucket: &Bucket, shards: &Shards) {
         let started = clock::now();
-        let (mut heads, mut coverage) = (Heads::default(), Coverage { author: rand::random(), ..Coverage::default() });
-        let (mut round, mut renewed, mut has_moved) = (0, clock::wall(), true);
+        let mut heads = Heads::default();
+        let mut coverage = Coverage { author: rand::random(), ..Coverage::default() };
+        let mut round = 0;
+        let mut renewed = clock::wall();
+        let mut has_moved = true;
         loop {
             // Heads are collected more often than written, because a deleted queue takes its progress with it.
             clock::tick(self.step()).await;
-            let (now, applied) = (clock::wall(), *self.membership.applied().borrow());
+            let now = clock::wall();
+            let applied = *self.membership.applied().borrow();
             // The first time precedes the heads, and the second one accounts for queues that were just taken over.
             let earlier = self.archiver.status().current_at;
             let changes = self.archiver.take_changed();
@@ -233,10 +237,12 @@ impl RestorePoints {
                 continue;
             }
             if std::mem::take(&mut has_moved) || applied != coverage.applied {
-                let (catalog, me) = (self.cluster.catalog(), Some(self.cluster.process()));
+                let catalog = self.cluster.catalog();
+                let me = Some(self.cluster.process());
                 let uncovered =
                     leaders(&catalog).filter(|(id, (epoch, leader))| *leader == me && heads.epoch(*id) != Some(*epoch));
-                (coverage.applied, coverage.first_uncovered) = (applied, uncovered.map(|(id, _)| id).min());
+                coverage.applied = applied;
+                coverage.first_uncovered = uncovered.map(|(id, _)| id).min();
             }
             // A deposed leader must not vouch for a time at which its successor confirmed messages.
             if !heads.is_empty() && self.catch_up().await {
@@ -280,7 +286,8 @@ impl RestorePoints {
                 markers.send_replace(controller.marker().clone());
             }
             verdict.proof.clone_from(&self.known.lock().proof);
-            (verdict.error, verdict.conflict) = (verdict.error.map(shorten), verdict.conflict.map(shorten));
+            verdict.error = verdict.error.map(shorten);
+            verdict.conflict = verdict.conflict.map(shorten);
             self.report(|known| known.own.verdict = Some(verdict)).await;
         }
     }
@@ -319,7 +326,8 @@ impl RestorePoints {
                 clock_jumped.notify_one();
             }
             self.report(|_| {}).await;
-            let (reports, live) = (self.reports().await, self.cluster.live());
+            let reports = self.reports().await;
+            let live = self.cluster.live();
             let alive = reports.iter().filter(|(process, _)| live.contains(process));
             let mut nodes: Vec<_> = alive.map(|(_, report)| report.row.clone()).collect();
             nodes.sort_by(|a, b| a.name.cmp(&b.name));

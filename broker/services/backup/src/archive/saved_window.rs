@@ -32,7 +32,8 @@ impl SavedWindow {
     }
 
     pub(super) async fn save(&self, window: Option<Window>) {
-        let (file, json) = (self.file.clone(), document::to_json(&(&self.archive, window)));
+        let file = self.file.clone();
+        let json = document::to_json(&(&self.archive, window));
         let unfinished = file.with_extension("part");
         let write = move || fs::write(&unfinished, json).and_then(|()| fs::rename(&unfinished, file));
         if let Ok(Err(error)) = warren_tasks::spawn_blocking(write).await {

@@ -51,7 +51,8 @@ fn range(topics: &Topics, members: &mut [Subscriber<'_>]) {
     members.iter_mut().for_each(|member| member.target.clear());
     for (id, topic) in topics {
         let mut subscribers: Vec<_> = members.iter_mut().filter(|member| member.topics.contains(id)).collect();
-        let (count, mut partitions) = (subscribers.len(), 0..topic.partitions);
+        let count = subscribers.len();
+        let mut partitions = 0..topic.partitions;
         for (rank, member) in subscribers.iter_mut().enumerate() {
             let share = partitions.len().div_ceil(count - rank);
             member.target.extend(partitions.by_ref().take(share).map(|index| (*id, index)));

@@ -232,7 +232,8 @@ impl ClassicGroup {
                 // A stable group would ignore a new assignment. Older clients must not learn that they lead.
                 response.skip_assignment = version >= 9;
                 if version < 9 {
-                    (response.leader, response.members) = (known_leader, Vec::new());
+                    response.leader = known_leader;
+                    response.members = Vec::new();
                 }
             }
             self.answers.push((ticket, Ok(Answer::Joined(response))));
@@ -282,7 +283,8 @@ impl ClassicGroup {
             for sync_group::Assignment { member_id, assignment } in request.assignments {
                 self.members.entry(member_id).and_modify(|it| it.assignment = Bytes::copy_from_slice(&assignment));
             }
-            (self.phase, self.is_dirty) = (Phase::Stable, true);
+            self.phase = Phase::Stable;
+            self.is_dirty = true;
         }
         let replaced = self.members.get_mut(&id).and_then(|member| member.waiting.replace(ticket));
         self.answers.extend(replaced.map(|ticket| (ticket, Err(ErrorCode::REBALANCE_IN_PROGRESS))));

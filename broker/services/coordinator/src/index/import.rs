@@ -84,7 +84,9 @@ impl OffsetIndex {
 
     fn start_first_import(self: &Arc<Self>, vhost: &str, table: QueueId) -> watch::Receiver<()> {
         let start = || {
-            let ((running, ended), index, vhost) = (watch::channel(()), Arc::clone(self), vhost.to_owned());
+            let (running, ended) = watch::channel(());
+            let index = Arc::clone(self);
+            let vhost = vhost.to_owned();
             warren_tasks::spawn("kafka-index", async move {
                 if let Err(failure) = index.import_all(&vhost, table).await {
                     tracing::debug!(vhost, ?failure, "the first import of groups' offsets failed");

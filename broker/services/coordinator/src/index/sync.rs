@@ -170,7 +170,8 @@ impl OffsetIndex {
         new: Entry,
         since: Instant,
     ) -> Result<(), Failure> {
-        let (has_leader, mut result) = (self.cluster.check_leader(key.stream).is_ok(), Ok(()));
+        let has_leader = self.cluster.check_leader(key.stream).is_ok();
+        let mut result = Ok(());
         // An entry that was not pending tells what the stream holds, which saves reading it.
         if has_leader && old.as_ref().is_none_or(|old| !old.is_pending) {
             let expected = old.and_then(|old| u64::try_from(old.offset?.offset).ok());

@@ -222,7 +222,8 @@ impl Member {
             }
             Some(Some(Err(error))) => Err(error),
         };
-        (self.is_assigned, self.waits_for) = (result.is_ok(), None);
+        self.is_assigned = result.is_ok();
+        self.waits_for = None;
         if result == Err(ErrorCode::UNKNOWN_MEMBER_ID) {
             self.joined.member_id.clear();
         }
@@ -232,7 +233,9 @@ impl Member {
 #[test]
 fn groups_agree_on_each_generation_and_become_stable_after_crashes_and_failovers() {
     for seed in seeds() {
-        let (mut random, mut world, mut leaders) = (SmallRng::seed_from_u64(seed), World::default(), BTreeMap::new());
+        let mut random = SmallRng::seed_from_u64(seed);
+        let mut world = World::default();
+        let mut leaders = BTreeMap::new();
         let fresh = |nth: usize| Member { instance: (nth < 2).then(|| format!("i{nth}")), ..Member::default() };
         let mut members: Vec<Member> = (0..5).map(fresh).collect();
         world.pass(0);

@@ -129,7 +129,8 @@ impl Node {
         delay: Duration,
         action: impl Fn(&mut Stream) -> Result<T, Failure> + Send + 'static,
     ) -> Pending<T> {
-        let (node, mut world) = (self.clone(), self.world.lock());
+        let node = self.clone();
+        let mut world = self.world.lock();
         world.stream_requests += usize::from(stream != TABLE);
         if world.down.contains(&stream) {
             return Box::pin(async {
@@ -141,8 +142,9 @@ impl Node {
             return Box::pin(std::future::ready(Err(Failure::Deleted)));
         }
         let faults = world.faults;
-        let (fails, is_late, is_repeated) =
-            (world.random.random_bool(faults), world.random.random_bool(0.7), world.random.random_bool(faults));
+        let fails = world.random.random_bool(faults);
+        let is_late = world.random.random_bool(0.7);
+        let is_repeated = world.random.random_bool(faults);
         let delay = delay + Duration::from_millis(world.random.random_range(0..if fails { 3000 } else { 20 }));
         let result = tokio::spawn(async move {
             sleep(delay).await;
@@ -218,7 +220,8 @@ impl Cluster for Node {
     }
 
     fn swap(&self, stream: QueueId, name: Bytes, expected: Option<u64>, new: Option<Position>) -> Pending<bool> {
-        let (time, is_entry) = (self.now(), stream == TABLE && name.starts_with(b"o"));
+        let time = self.now();
+        let is_entry = stream == TABLE && name.starts_with(b"o");
         let (delay, max_entries) = match &*self.world.lock() {
             world if is_entry => (world.entry_delay, world.max_entries),
             world => (if stream == TABLE { Duration::ZERO } else { world.offset_delay }, usize::MAX),
@@ -253,7 +256,8 @@ impl Cluster for Node {
         self.request(stream, Duration::ZERO, move |stream| {
             let session = stream.producers.entry(producer.id).or_default();
             if number > session.ended {
-                (session.ended, session.epoch) = (number, session.epoch.max(producer.epoch));
+                session.ended = number;
+                session.epoch = session.epoch.max(producer.epoch);
                 stream.committed.extend(session.open.take().filter(|_| commit).into_iter().flat_map(|open| open.1));
             }
             Ok(())

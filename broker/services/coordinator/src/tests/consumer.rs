@@ -123,9 +123,12 @@ fn a_group_that_would_not_fit_its_record_refuses_the_member() {
 #[test]
 fn no_partition_has_two_owners_and_all_have_one_in_the_end() {
     for seed in seeds() {
-        let (mut random, mut group, mut now) = (SmallRng::seed_from_u64(seed), Group::default(), 0);
+        let mut random = SmallRng::seed_from_u64(seed);
+        let mut group = Group::default();
+        let mut now = 0;
         let assignor = if seed % 2 == 0 { Assignor::Uniform } else { Assignor::Range };
-        let (mut sizes, mut stored) = ([3, 1, 6], postcard::to_stdvec(&group).unwrap());
+        let mut sizes = [3, 1, 6];
+        let mut stored = postcard::to_stdvec(&group).unwrap();
         let mut members: Vec<_> = (0..4).map(|nth| Member::new(&format!("m{nth}"), &sizes, assignor)).collect();
         for step in 0..500 {
             let member = &mut members[random.random_range(0..4)];

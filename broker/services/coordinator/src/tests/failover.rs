@@ -49,7 +49,8 @@ async fn a_deposed_coordinator_cannot_commit_for_a_member_that_was_replaced() {
         };
         let zombie = join(first.group("/", "g")).await.unwrap();
         set_delay(5);
-        let (coordinator, member) = (first.clone(), zombie.clone());
+        let coordinator = first.clone();
+        let member = zombie.clone();
         let delayed = tokio::spawn(async move { commit(coordinator.group("/", "g"), &member, 1).await });
         sleep(Duration::from_secs(2)).await;
 

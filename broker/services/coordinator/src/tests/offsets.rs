@@ -38,7 +38,8 @@ async fn a_stream_without_a_leader_delays_nothing_and_gets_its_offset_from_the_n
     let (node, [first, second]) = start(0);
     assert_eq!(fetch(&first, DOWN).await, Ok(None));
     node.world.lock().down.insert(DOWN);
-    let (started, group) = (Instant::now(), first.group("/", "g"));
+    let started = Instant::now();
+    let group = first.group("/", "g");
     assert_eq!(fetch(&first, DOWN).await, Ok(None));
     let results = group.commit_offsets(caller("", -1), vec![(DOWN, committed(3)), (UP, committed(4))]).await;
     assert_eq!(results, Ok(vec![Ok(()), Ok(())]));
@@ -126,7 +127,8 @@ fn no_reader_gets_an_offset_from_before_an_acknowledged_one_under_faults() {
     for seed in seeds() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async {
-            let ((node, coordinators), mut random) = (start(seed), SmallRng::seed_from_u64(seed));
+            let (node, coordinators) = start(seed);
+            let mut random = SmallRng::seed_from_u64(seed);
             node.world.lock().faults = 0.05;
             node.world.lock().coordinators = vec![0, 1];
             // The first offset was stored before there was an index.

@@ -12,7 +12,8 @@ use crate::{Committed, Coordinator};
 const TIMEOUT: i32 = 5000;
 
 fn ongoing(epoch: i16) -> (Transaction, Producer) {
-    let (mut state, producer) = (Transaction::new(7, TIMEOUT), Producer { id: 7, epoch });
+    let mut state = Transaction::new(7, TIMEOUT);
+    let producer = Producer { id: 7, epoch };
     state.producer = producer;
     state.add(producer, &STREAMS, 0).unwrap();
     (state, producer)
@@ -77,7 +78,8 @@ async fn transactions_that_time_out_or_lose_their_record_are_aborted() {
 #[tokio::test(start_paused = true)]
 async fn a_restored_transaction_of_a_known_producer_is_aborted_without_fencing_it() {
     let (node, [coordinator, _]) = start(0);
-    let ([original, restored], handle) = (STREAMS, coordinator.transaction("/", "t"));
+    let [original, restored] = STREAMS;
+    let handle = coordinator.transaction("/", "t");
     let producer = handle.init(None, TIMEOUT).await.unwrap();
     handle.add_partitions(producer, &[original]).await.unwrap();
     handle.end(producer, true, false).await.unwrap();
@@ -90,7 +92,8 @@ async fn a_restored_transaction_of_a_known_producer_is_aborted_without_fencing_i
 #[tokio::test(start_paused = true)]
 async fn a_deposed_coordinator_does_not_end_the_next_transaction_of_the_same_epoch() {
     let (node, [first, second]) = start(0);
-    let (frozen, current) = (first.transaction("/", "t").as_coordinator().unwrap(), second.transaction("/", "t"));
+    let frozen = first.transaction("/", "t").as_coordinator().unwrap();
+    let current = second.transaction("/", "t");
     let producer = frozen.init(None, TIMEOUT).await.unwrap();
     node.world.lock().coordinators = vec![1];
     current.add_partitions(producer, &STREAMS).await.unwrap();
@@ -130,7 +133,8 @@ async fn stable_offsets_are_fetched_without_listing_the_table_and_across_a_failo
 async fn the_offsets_of_a_decided_transaction_do_not_wait_for_a_partition_without_a_leader() {
     for commit in [true, false] {
         let (node, [coordinator, _]) = start(0);
-        let (transaction, group) = (coordinator.transaction("/", "t"), coordinator.group("/", "g"));
+        let transaction = coordinator.transaction("/", "t");
+        let group = coordinator.group("/", "g");
         assert!(group.fetch_offsets(None).await.unwrap().is_empty());
         let producer = transaction.init(None, TIMEOUT).await.unwrap();
         transaction.add_partitions(producer, &STREAMS).await.unwrap();

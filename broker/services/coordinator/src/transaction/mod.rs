@@ -208,7 +208,8 @@ impl<'a> TransactionHandle<'a> {
     /// Writes the markers and offsets of a decided transaction, and records its completion.
     async fn finish(self, stored: &Stored<Transaction>) -> Result<(), ErrorCode> {
         let Phase::Ending { commit, marker } = stored.state.phase else { return Ok(()) };
-        let (cluster, number) = (&self.coordinator.cluster, stored.state.number);
+        let cluster = &self.coordinator.cluster;
+        let number = stored.state.number;
         let end = |stream| async move {
             cluster.check_leader(stream)?;
             cluster.end(stream, marker, number, commit).await

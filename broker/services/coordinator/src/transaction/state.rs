@@ -129,7 +129,8 @@ impl Transaction {
         })?;
         let marker = self.bump(spare_id);
         self.phase = if self.phase == Phase::Ongoing { Phase::Ending { commit: false, marker } } else { Phase::Empty };
-        (self.previous, self.timeout) = (current, timeout);
+        self.previous = current;
+        self.timeout = timeout;
         Ok(())
     }
 
@@ -141,7 +142,9 @@ impl Transaction {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
         if self.phase != Phase::Ongoing {
-            (self.phase, self.started, self.previous) = (Phase::Ongoing, Some(now), None);
+            self.phase = Phase::Ongoing;
+            self.started = Some(now);
+            self.previous = None;
             self.number += 1;
         }
         self.streams.extend(streams);
@@ -203,7 +206,8 @@ impl Transaction {
     /// Records that all markers and offsets are written.
     pub(crate) fn complete(&mut self) {
         if let Phase::Ending { commit, .. } = self.phase {
-            (self.phase, self.started) = (Phase::Ended { commit }, None);
+            self.phase = Phase::Ended { commit };
+            self.started = None;
             self.streams.clear();
             self.offsets.clear();
         }

@@ -34,7 +34,8 @@ impl Import {
         let name = body.text("name").ok_or_else(|| InputError::MissingFields(vec!["name"]))?.to_owned();
         // An invalid entry must not create its vhost.
         vhosts::read(&body, &Metadata::default())?;
-        let (is_new, vhost) = (self.trial.vhost(&name).is_err(), name.clone());
+        let is_new = self.trial.vhost(&name).is_err();
+        let vhost = name.clone();
         self.stage(location, Command::PutVhost { name: name.clone() });
         self.stage_update(location, Metadata::subject(&name), move |catalog| {
             let before = Metadata::of(catalog, &vhost);
@@ -63,7 +64,8 @@ impl Import {
             let name = name.clone();
             self.stage_update(location, subject.clone(), move |catalog| {
                 let changed = catalog.user(&name).filter(|user| user.tags != tags);
-                let (name, tags) = (name.clone(), tags.clone());
+                let name = name.clone();
+                let tags = tags.clone();
                 Ok(changed.map(|user| Command::PutUser { name, password_hash: user.password_hash.clone(), tags }))
             })?;
         } else {
@@ -118,8 +120,10 @@ impl Import {
         for verb in verbs {
             self.respell(row.get_mut(verb), location);
         }
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, PERMISSION)?);
-        let (user, permissions) = (body.text_or_empty("user").to_owned(), permissions::read(&body)?);
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, PERMISSION)?;
+        let user = body.text_or_empty("user").to_owned();
+        let permissions = permissions::read(&body)?;
         let known = self.trial.user(&user).and_then(|user| user.permissions.get(&vhost));
         if known != Some(&permissions) {
             self.stage(location, Command::SetPermissions { user, vhost, permissions });
@@ -136,9 +140,11 @@ impl Import {
             self.respell(row.get_mut(verb), location);
         }
         row.entry("exchange").or_insert(Value::Null);
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, &[PERMISSION, permissions::TOPIC_FIELDS].concat())?);
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, &[PERMISSION, permissions::TOPIC_FIELDS].concat())?;
         let user = body.text_or_empty("user").to_owned();
-        let (write, read) = (body.text_or_empty("write"), body.text_or_empty("read"));
+        let write = body.text_or_empty("write");
+        let read = body.text_or_empty("read");
         let permissions = TopicPermissions::new(&user, &vhost, write, read).map_err(EntryError::value)?;
         let Some(exchange) = body.text("exchange").map(str::to_owned) else {
             self.unbound_topics.push(UnboundTopics { location, user, vhost, permissions });

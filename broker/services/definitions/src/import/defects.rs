@@ -114,7 +114,9 @@ impl Import {
                 .map(|(name, _)| name.clone())
                 .collect();
             for exchange in unrestricted {
-                let (user, vhost, permissions) = (user.clone(), vhost.clone(), permissions.clone());
+                let user = user.clone();
+                let vhost = vhost.clone();
+                let permissions = permissions.clone();
                 self.stage(location, Command::SetTopicPermissions { user, vhost, exchange, permissions });
             }
             let result = "applied to all existing topic exchanges for which the user has no topic permissions";

@@ -24,7 +24,8 @@ pub(super) fn is_operators(parameter: &Map<String, Value>) -> bool {
 impl Import {
     pub(super) fn global_parameter(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
         let body = Body::of(row, GLOBAL)?;
-        let (name, value) = (body.text_or_empty("name"), body.any("value"));
+        let name = body.text_or_empty("name");
+        let value = body.any("value");
         if name == globals::CLUSTER_NAME {
             if !value.is_string() && !value.is_null() {
                 self.warn(location, format!("skipped: `value` is {value}, expected a string"));
@@ -148,8 +149,10 @@ impl Import {
         }
         let owner = row.get("owner").cloned().map(serde_json::from_value::<Principal>).transpose();
         let owner = owner.map_err(EntryError::Owner)?;
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, PARAMETER)?);
-        let (component, value) = (body.text_or_empty("component"), body.any("value"));
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, PARAMETER)?;
+        let component = body.text_or_empty("component");
+        let value = body.any("value");
         if component == parameters::VHOST_LIMITS {
             self.limits.push((location, vhost, value.as_object().cloned().unwrap_or_default()));
             return Ok(());

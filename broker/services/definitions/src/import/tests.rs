@@ -60,7 +60,8 @@ async fn an_import_keeps_what_has_changed_since_it_was_prepared() {
         let catalog = cluster.catalog();
         assert_eq!(catalog.written_policies().count(), 2);
         assert_eq!(catalog.vhost("/").unwrap().limits, VhostLimits { max_queues: Some(5), ..limits });
-        let (metadata, user) = (Metadata::of(&catalog, "/"), catalog.user("u").unwrap());
+        let metadata = Metadata::of(&catalog, "/");
+        let user = catalog.user("u").unwrap();
         assert_eq!((&*metadata.description, metadata.protected), ("imported", true));
         assert_eq!((&*user.password_hash, user.tags.len()), ("changed", 1));
     }

@@ -45,8 +45,10 @@ const RESERVED: &str = "skipped, as in RabbitMQ: names that begin with `amq.` ar
 
 impl Import {
     pub(super) fn exchange(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, EXCHANGE)?);
-        let (name, kind) = (name_of(&body)?, body.text_or_empty("type"));
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, EXCHANGE)?;
+        let name = name_of(&body)?;
+        let kind = body.text_or_empty("type");
         if name.is_empty() {
             // Tools that list exchanges include the default exchange.
             return Ok(());
@@ -75,8 +77,10 @@ impl Import {
     }
 
     pub(super) fn queue(&mut self, row: Map<String, Value>, location: Location) -> Result<(), EntryError> {
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, QUEUE)?);
-        let (name, given) = (name_of(&body)?, body.object("arguments"));
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, QUEUE)?;
+        let name = name_of(&body)?;
+        let given = body.object("arguments");
         let replicas = replicas_of(&body)?;
         // RabbitMQ skips these as well, but a backup needs its durable server-named queues.
         let server_named = name.starts_with("amq.gen");
@@ -111,7 +115,8 @@ impl Import {
             );
         }
         if replicas.is_some() {
-            let (vhost, name) = (declare.vhost.clone(), declare.name.clone());
+            let vhost = declare.vhost.clone();
+            let name = declare.name.clone();
             match self.trial.queue_named(&vhost, &name).map(|(_, queue)| queue.assigned_size()) {
                 Ok(current) if current == replicas => {}
                 // An old file that is loaded at every start must not take replicas from a queue with messages.
@@ -169,8 +174,10 @@ impl Import {
         if let Some(key) = row.get_mut("routing_key").filter(|key| key.is_number()) {
             *key = key.to_string().into();
         }
-        let (vhost, body) = (self.vhost(&row)?, Body::of(row, BINDING)?);
-        let (source, name) = (body.text_or_empty("source"), body.text_or_empty("destination").to_owned());
+        let vhost = self.vhost(&row)?;
+        let body = Body::of(row, BINDING)?;
+        let source = body.text_or_empty("source");
+        let name = body.text_or_empty("destination").to_owned();
         // Every queue is bound to the default exchange anyway.
         if source.is_empty() {
             return Ok(());
@@ -181,7 +188,8 @@ impl Import {
                 (!name.is_empty() && self.trial.exchange(&vhost, &name).is_ok(), DestinationName::Exchange(name))
             }
             _ => {
-                let (field, expected) = ("destination_type", "queue or exchange");
+                let field = "destination_type";
+                let expected = "queue or exchange";
                 return Err(InputError::WrongType { field, value: body.any(field), expected, code: "bad_type" }.into());
             }
         };
@@ -215,7 +223,8 @@ fn name_of(body: &Body) -> Result<String, InputError> {
 fn replicas_of(body: &Body) -> Result<Option<NonZeroU32>, InputError> {
     let count = body.number(REPLICAS).and_then(|count| NonZeroU32::new(u32::try_from(count).ok()?));
     if count.is_none() && body.has(REPLICAS) {
-        let (field, expected) = (REPLICAS, "a positive integer");
+        let field = REPLICAS;
+        let expected = "a positive integer";
         return Err(InputError::WrongType { field, value: body.any(field), expected, code: "bad_type" });
     }
     Ok(count)

@@ -213,7 +213,8 @@ mod tests {
     fn message() -> Bytes {
         let headers =
             [("CC", "other".into()), ("x-notify", "q".into()), ("x-kept", 1.into()), ("colour", "red".into())];
-        let (headers, user_id) = (Some(FieldTable::from(headers)), Some("admin".into()));
+        let headers = Some(FieldTable::from(headers));
+        let user_id = Some("admin".into());
         let properties = PropertiesBuilder { headers, user_id, delivery_mode: Some(2), ..Default::default() }.encode();
         from_091(Delivery { properties, body: "body".into(), ..Delivery::default() }, &mut BytesMut::new())
     }
@@ -225,8 +226,10 @@ mod tests {
 
     #[test]
     fn the_bare_message_is_unchanged_by_default() {
-        let (original, copy) = (message(), apply(&Marks::default()));
-        let (original, copy) = (Sections::parse(&original).unwrap(), Sections::parse(&copy).unwrap());
+        let original = message();
+        let copy = apply(&Marks::default());
+        let original = Sections::parse(&original).unwrap();
+        let copy = Sections::parse(&copy).unwrap();
         assert_eq!((copy.bare, copy.annotations.remaining()), (original.bare, original.annotations.remaining()));
         assert_eq!(copy.header.collect::<Vec<_>>(), [Value::Bool(true), Value::Null, Value::Null]);
     }

@@ -32,7 +32,8 @@ pub(super) fn register(registry: &mut Registry, node: &NodeStatus, view: &Archiv
     gauge(registry, "queues", "Archived queues that this node leads", node.queues);
     gauge(registry, "unarchived_bytes", "Bytes that await their upload by this node", node.unarchived_bytes);
     gauge(registry, "offloaded_bytes", "Bytes that only the bucket holds, in queues that this node leads", offloaded);
-    let (counters, requests) = (&node.counters, CounterFamily::default());
+    let counters = &node.counters;
+    let requests = CounterFamily::default();
     for (operation, count) in
         [("put", counters.puts), ("get", counters.gets), ("list", counters.lists), ("delete", counters.deletes)]
     {

@@ -12,8 +12,11 @@ use super::{CounterFamily, Gauges, Levels, Metrics, QUEUES, Registry, queue_labe
 pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
     let mut oldest = led.to_vec();
     oldest.sort_by_key(|status| Reverse((status.backlog.is_paused, status.backlog.oldest_age)));
-    let (age, capacity, paused) = (Levels::default(), Levels::default(), Gauges::default());
-    let (redelivered, catalog) = (CounterFamily::default(), service.cluster.catalog());
+    let age = Levels::default();
+    let capacity = Levels::default();
+    let paused = Gauges::default();
+    let redelivered = CounterFamily::default();
+    let catalog = service.cluster.catalog();
     for status in oldest.into_iter().take(QUEUES) {
         let Some(labels) = queue_labels(&catalog, status.queue) else { continue };
         if status.backlog.is_paused {

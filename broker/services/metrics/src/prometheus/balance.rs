@@ -8,7 +8,8 @@ use warren_service::{Cluster, node_name};
 use super::{Gauges, Levels, gauge};
 
 pub(super) async fn register(registry: &mut Registry, cluster: &dyn Cluster) {
-    let (weights, live) = (cluster.weights().await, cluster.live().into_iter().collect());
+    let weights = cluster.weights().await;
+    let live = cluster.live().into_iter().collect();
     let catalog = cluster.catalog();
     let Imbalance { replicas, leaders, disk, traffic } = catalog.imbalance(&catalog.loads(&weights), &live);
     let imbalance = Levels::default();

@@ -24,7 +24,9 @@ pub(super) async fn register(registry: &mut Registry, service: &Metrics, led: &[
         led.iter().map(|status| status.queue).filter(is_stream).collect()
     };
     let streams = service.queues.positions(streams).await;
-    let (catalog, lags, offsets) = (service.cluster.catalog(), Gauges::default(), Gauges::default());
+    let catalog = service.cluster.catalog();
+    let lags = Gauges::default();
+    let offsets = Gauges::default();
     let mut groups = BTreeMap::<(&str, &str), Vec<&[u8]>>::new();
     for (vhost, topic, group) in topics {
         groups.entry((vhost, topic)).or_default().push(group.as_bytes());

@@ -230,7 +230,9 @@ fn node(registry: &mut Registry, service: &Metrics) {
     }
     let help = "Unix time at which the first certificate that a listener has loaded from a file expires";
     registry.register("certificate_expiry_timestamp_seconds", help, expiries);
-    let (alive, alarms, leader) = (Gauges::default(), Gauges::default(), Gauges::default());
+    let alive = Gauges::default();
+    let alarms = Gauges::default();
+    let leader = Gauges::default();
     for row in service.cluster.nodes() {
         let label = vec![("node", row.name.clone())];
         alive.get_or_create(&label).set(row.alive.into());

@@ -8,7 +8,8 @@ use warren_membership::QuotaReport;
 use super::{Gauges, Registry};
 
 pub(super) fn register(registry: &mut Registry, reports: &BTreeMap<Tenant, QuotaReport>) {
-    let (limits, usage) = (Gauges::default(), Gauges::default());
+    let limits = Gauges::default();
+    let usage = Gauges::default();
     for (tenant, report) in reports {
         let owner = if matches!(tenant, Tenant::Vhost(_)) { "vhost" } else { "user" };
         for (name, limit, used) in report.named() {

@@ -460,7 +460,9 @@ fn sums_of_clients(metrics: &mut Writer<'_>, reports: &[ConnectionReport]) {
 
 fn clients(metrics: &mut Writer<'_>, reports: &[ConnectionReport]) {
     let named = |name: String| vec![("channel", name)];
-    let (mut connections, mut channels, mut channel_counters) = (Vec::new(), Vec::new(), Vec::new());
+    let mut connections = Vec::new();
+    let mut channels = Vec::new();
+    let mut channel_counters = Vec::new();
     for connection in reports.iter().take(OBJECTS) {
         for channel in connection.channels.iter().take(OBJECTS - channels.len()) {
             let labels = named(format!("{} ({})", connection.info.name, channel.number));

@@ -11,7 +11,8 @@ const NAMED_PUBLISHERS: &str = "named-publishers";
 
 /// `led` are the queues that the node leads.
 pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&QueueStatus]) {
-    let (rows, catalog) = (Gauges::default(), service.cluster.catalog());
+    let rows = Gauges::default();
+    let catalog = service.cluster.catalog();
     let is_stream = |status: &&QueueStatus| catalog.queue(status.queue).is_some_and(|queue| queue.is_stream());
     let mut streams: Vec<_> =
         led.iter().copied().filter(is_stream).map(|status| (status.queue, status.tables)).collect();

@@ -70,7 +70,8 @@ impl Sessions {
     }
 
     pub(super) fn remove(&mut self, id: Id) -> Option<Arc<str>> {
-        let (client_id, mut orphans) = (self.client_ids.remove(&id)?, Vec::new());
+        let client_id = self.client_ids.remove(&id)?;
+        let mut orphans = Vec::new();
         let client_id = self.change(client_id, |connections| {
             let Some(index) = connections.iter().position(|it| it.id == id) else { return };
             let removed = connections.remove(index);
@@ -166,7 +167,8 @@ impl Sessions {
 
     /// Whether a connection may be opened under this limit in bytes. One that needs no more room than its predecessor may.
     pub(crate) fn has_room_for(&self, opened: &Opened, limit: u64) -> bool {
-        let (replaced, size) = (self.get(&opened.client_id).map_or(0, |connection| connection.size), size(opened));
+        let replaced = self.get(&opened.client_id).map_or(0, |connection| connection.size);
+        let size = size(opened);
         size <= replaced || self.bytes - replaced + size <= limit
     }
 

@@ -208,7 +208,8 @@ proptest! {
         events in events(), messages in 1_usize..8, repeats in any::<bool>(),
     ) {
         let mut world = World::new(Capacity { messages, bytes: 1_000 });
-        let (mut intents, mut open): (Vec<Intent>, VecDeque<(u8, Decision)>) = (Vec::new(), VecDeque::new());
+        let mut intents: Vec<Intent> = Vec::new();
+        let mut open: VecDeque<(u8, Decision)> = VecDeque::new();
         for event in events {
             match event {
                 Event::Prepare(intent, again) => {
@@ -281,7 +282,8 @@ fn a_second_message_with_the_same_id_is_not_lost() {
 #[test]
 fn a_decision_applies_to_one_attempt() {
     let mut world = World::new(Capacity { messages: 9, bytes: 1_000 });
-    let (undecided, now) = (&mut world.undecided, world.now);
+    let undecided = &mut world.undecided;
+    let now = world.now;
     let attempt = |name: &'static str, body: &'static str| Message {
         id: Identity { attempt: name.into(), ..id(1).id },
         body: body.into(),
@@ -317,7 +319,9 @@ fn a_backlog_beyond_the_capacity_is_delivered_at_most_twice() {
 #[test]
 fn a_parked_message_with_the_id_of_an_earlier_one_is_held_when_it_returns() {
     let mut world = World::new(Capacity { messages: 1, bytes: 1_000 });
-    let (undecided, now, other) = (&mut world.undecided, world.now, Message { body: "other".into(), ..id(1) });
+    let undecided = &mut world.undecided;
+    let now = world.now;
+    let other = Message { body: "other".into(), ..id(1) };
     undecided.on_prepared(1, id(1), now);
     undecided.on_prepared(2, other.clone(), now);
     undecided.on_decision(3, &id(1).id, Decision::Rollback);

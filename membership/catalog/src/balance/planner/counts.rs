@@ -43,7 +43,8 @@ impl Planner {
     fn leveling_pass(&mut self, role: Role, limit: usize) -> bool {
         let mut sources: Vec<usize> = self.available().collect();
         let mut offers: Option<Vec<Offers>> = None;
-        let (mean, mut has_moved) = (self.mean_weight(role), false);
+        let mean = self.mean_weight(role);
+        let mut has_moved = false;
         loop {
             let fullest =
                 sources.iter().enumerate().max_by_key(|(_, host)| (self.count_of(role, **host), Reverse(**host)));

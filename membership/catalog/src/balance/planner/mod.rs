@@ -126,7 +126,8 @@ impl Planner {
             counts: [0; 2],
             weights: [[0.0; 2]; 2],
         });
-        let (hosts, counts_only) = (hosts.collect(), scope.counts_only);
+        let hosts = hosts.collect();
+        let counts_only = scope.counts_only;
         let mut planner = Self { hosts, items: Vec::new(), groups: Vec::new(), counts_only };
         let mut groups = BTreeMap::new();
         for (id, queue) in state.queues().filter(|(_, queue)| scope.vhost.is_none_or(|vhost| vhost == queue.vhost)) {
@@ -141,7 +142,9 @@ impl Planner {
                 planner.groups[group].items.push(planner.items.len());
                 item.group = Some(group);
             }
-            let (nth, leader, replicas) = (planner.items.len(), item.leader, item.replicas.len());
+            let nth = planner.items.len();
+            let leader = item.leader;
+            let replicas = item.replicas.len();
             planner.items.push(item);
             planner.count(Role::Leader, nth, leader, true);
             (0..replicas).for_each(|slot| planner.count(Role::Replica, nth, planner.items[nth].replicas[slot], true));
@@ -205,14 +208,16 @@ impl Planner {
         let only_in = |these: &[usize], those: &[usize]| -> Vec<NodeId> {
             these.iter().filter(|host| !those.contains(host)).map(|host| self.hosts[*host].id).collect()
         };
-        let (add, drop) = (only_in(&item.replicas, old), only_in(old, &item.replicas));
+        let add = only_in(&item.replicas, old);
+        let drop = only_in(old, &item.replicas);
         let leader = (item.leader != item.old_leader).then(|| self.hosts[item.leader].id);
         (leader.is_some() || !add.is_empty()).then_some(QueueMove { queue: item.id, add, drop, leader })
     }
 
     /// Adds a queue to the sums of a node, or removes it.
     fn count(&mut self, role: Role, item: usize, host: usize, is_added: bool) {
-        let (item, sign) = (&self.items[item], if is_added { 1_i8 } else { -1 });
+        let item = &self.items[item];
+        let sign = if is_added { 1_i8 } else { -1 };
         if let Some(group) = item.group {
             let count = &mut self.groups[group].counts[host][role as usize];
             *count = count.saturating_add_signed(sign.into());

@@ -81,7 +81,8 @@ impl Planner {
         let heavy = queues[from].iter().rev().copied().filter(|item| self.is_allowed(role, *item, from, to));
         let pairs = heavy.take(MAX_HEAVY).flat_map(|heavy| light.iter().map(move |light| (heavy, *light)));
         let scored = pairs.filter_map(|(heavy, light)| {
-            let (a, b) = (&self.items[heavy], &self.items[light]);
+            let a = &self.items[heavy];
+            let b = &self.items[light];
             let shifted = |measure: usize| a.weight[measure] - b.weight[measure];
             // Half of the reduction in the sum of the squared loads. It is positive for every accepted trade, so the
             // loop terminates.

@@ -117,7 +117,8 @@ fn a_reassignment_waits_for_a_node_that_is_down_until_it_is_cancelled() {
     let mut cluster = Cluster::of(4, 0);
     cluster.kill(4, 60_000);
     let id = cluster.created(Command::DeclareQueue(cluster.stream("s", 2, None)));
-    let (before, placed) = (cluster.state.queue(id).unwrap().clone(), cluster.placed(id));
+    let before = cluster.state.queue(id).unwrap().clone();
+    let placed = cluster.placed(id);
     cluster.reassign(id, &[4, 1, 2, 3]).unwrap();
     cluster.settle();
     cluster.reassign(id, &[4]).unwrap();

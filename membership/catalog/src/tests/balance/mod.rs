@@ -65,7 +65,8 @@ impl Cluster {
     }
 
     fn register(&mut self, process: Process, zone: &str) {
-        let (name, addresses) = (format!("n{}", process.node), Addresses { zone: zone.into(), ..Addresses::default() });
+        let name = format!("n{}", process.node);
+        let addresses = Addresses { zone: zone.into(), ..Addresses::default() };
         self.ok(Command::Register {
             name,
             process,
@@ -126,7 +127,8 @@ impl Cluster {
     fn start_rebalance(&mut self) -> Vec<QueueMove> {
         self.time += 1;
         let moves = self.plan(Scope::default());
-        let (time, round) = (self.time, moves.clone().into());
+        let time = self.time;
+        let round = moves.clone().into();
         self.ok(Command::Balance(Balance::Start { vhost: None, bandwidth: None, automatic: false, time, round }));
         moves
     }

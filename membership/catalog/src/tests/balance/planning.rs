@@ -46,7 +46,8 @@ fn replicas_stay_in_separate_zones() {
 fn policies_drains_alarms_and_the_scope_limit_the_moves() {
     let mut cluster = Cluster::of(3, 0);
     cluster.set_policies(vec![with_replicas("named", named(&["n1", "n2"])), manual("manual")]);
-    let (fixed, by_hand) = (cluster.declare("named", 6), cluster.declare("manual", 6));
+    let fixed = cluster.declare("named", 6);
+    let by_hand = cluster.declare("manual", 6);
     cluster.declare("q", 12);
     cluster.grow(3);
     cluster.ok(Command::Drain { node: NodeId(5), drained: true });

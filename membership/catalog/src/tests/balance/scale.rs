@@ -37,7 +37,8 @@ fn simulate(nodes: usize, queues: usize) {
     drop((timed("copy the state for a snapshot", || cluster.state.clone()), encoded));
     assert!(!timed("controller pass with nothing to do", || cluster.control()));
 
-    let (led, hosted) = (cluster.leaders(), cluster.state.index.hosted[&NodeId(1)].clone());
+    let led = cluster.leaders();
+    let hosted = cluster.state.index.hosted[&NodeId(1)].clone();
     timed("fail over one node", || cluster.kill(1, 0));
     let gains: Vec<usize> = cluster.leaders().iter().zip(&led).skip(1).map(|(now, was)| now - was).collect();
     let successors = gains.iter().filter(|gain| **gain > 0).count();

@@ -74,7 +74,8 @@ pub(super) fn check<'a>(
     pending: Option<&Action>,
     vouched: u64,
 ) {
-    let (data, model) = (directory.join("data"), MemoryStore::new());
+    let data = directory.join("data");
+    let model = MemoryStore::new();
     acknowledged.for_each(|action| model.write(action.batch()).unwrap());
     let store = start(&data).unwrap();
     store.check_age(vouched).unwrap();

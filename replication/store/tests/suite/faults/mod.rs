@@ -82,7 +82,8 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
         }
         (list, _) => list.split(',').map(|text| Trial::parse(text).expect("WARREN_FAULTS is invalid")).collect(),
     };
-    let (waiting, results) = (Mutex::new(selected.into_iter()), Mutex::new(Vec::new()));
+    let waiting = Mutex::new(selected.into_iter());
+    let results = Mutex::new(Vec::new());
     let next = || waiting.lock().next();
     thread::scope(|scope| {
         for _ in 0..PARALLEL_TRIALS {
@@ -107,7 +108,8 @@ fn acknowledged_writes_survive_a_fault_at_any_system_call() {
 
 /// Runs the workload without faults. Returns the directory that each run starts from, and all possible trials.
 fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
-    let (mut starts, mut trials) = (vec![tempfile::tempdir().unwrap()], Trials::default());
+    let mut starts = vec![tempfile::tempdir().unwrap()];
+    let mut trials = Trials::default();
     let mut seen = HashSet::new();
     for (number, run) in runs.iter().enumerate() {
         let directory = duplicate(starts[number].path());
@@ -115,12 +117,14 @@ fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
         let trace = read_trace(directory.path(), WRITER);
         assert_eq!(vouched(&trace).count(), 1 + run.actions.len(), "{trace}");
         for &thread in run.threads {
-            let (trace, mut counts) = (read_trace(directory.path(), thread), BTreeMap::new());
+            let trace = read_trace(directory.path(), thread);
+            let mut counts = BTreeMap::new();
             if thread == WRITER {
                 check_reports(&trace, run).unwrap();
             }
             // Only the writer's trace has reports. The first is that of the start.
-            let (mut actions, mut action) = (run.actions.iter(), None);
+            let mut actions = run.actions.iter();
+            let mut action = None;
             for line in trace.lines() {
                 if line.starts_with("ok ") {
                     action = actions.next().map(discriminant);
@@ -143,7 +147,8 @@ fn survey(runs: &[Run]) -> (Vec<TempDir>, Trials) {
 
 /// Takes one trial of each kind in turn, so that a small sample includes the rare calls.
 fn shuffle(trials: Trials, seed: u64) -> impl Iterator<Item = Trial> {
-    let (mut random, mut ranked) = (StdRng::seed_from_u64(seed), Vec::new());
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut ranked = Vec::new();
     for mut kind in trials.by_kind.into_values() {
         kind.shuffle(&mut random);
         ranked.extend(kind.into_iter().enumerate());

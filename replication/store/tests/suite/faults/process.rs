@@ -27,7 +27,8 @@ pub(super) const FINISHED: Option<i32> = Some(Signal::TERM.as_raw());
 
 /// The entry point of a child process.
 pub(super) fn run_task(task: &str, runs: &[Run]) {
-    let (directory, words) = (env::current_dir().unwrap(), task.split(' ').collect::<Vec<_>>());
+    let directory = env::current_dir().unwrap();
+    let words = task.split(' ').collect::<Vec<_>>();
     let number: usize = words[1].parse().unwrap();
     let run = &runs[number];
     let (threads, inject) = match words[..] {
@@ -53,7 +54,8 @@ pub(super) fn run_task(task: &str, runs: &[Run]) {
 
 /// Runs a child process until it and its `strace` have exited. Returns the signal that terminated it, if any.
 pub(super) fn spawn(task: &str, directory: &Path) -> Result<Option<i32>, String> {
-    let ((reader, writer), (sender, output)) = (io::pipe().unwrap(), channel());
+    let (reader, writer) = io::pipe().unwrap();
+    let (sender, output) = channel();
     let mut child = Command::new(env::current_exe().unwrap())
         .args(["--exact", TEST, "--nocapture"])
         .env(TASK, task)

@@ -72,7 +72,8 @@ pub(super) fn attempt(trial: &Trial, run: &Run, start: &Path) -> Result<bool, St
         }
         check_retries(&trace)?;
         // The first report is that of the start.
-        let (done, vouched) = (vouched(&reports).skip(1).count(), vouched(&reports).max().unwrap_or(0));
+        let done = vouched(&reports).skip(1).count();
+        let vouched = vouched(&reports).max().unwrap_or(0);
         match spawn(&format!("check {number} {done} {vouched}"), directory.path())? {
             None => Ok(is_injected),
             Some(signal) => Err(format!("the check ended with signal {signal}")),
@@ -88,7 +89,8 @@ pub(super) fn attempt(trial: &Trial, run: &Run, start: &Path) -> Result<bool, St
 /// Checks in the writer's trace that no success follows an essential error, and that each commit has synced.
 pub(super) fn check_reports(trace: &str, run: &Run) -> Result<(), String> {
     let mut actions = [None].into_iter().chain(run.actions.iter().map(Some));
-    let (mut error, mut has_synced) = (None, false);
+    let mut error = None;
+    let mut has_synced = false;
     for line in trace.lines().take_while(|line| !line.starts_with("failed ")) {
         if let Some(call) = Call::parse(line) {
             error = error.or((call.is_injected && call.is_essential()).then_some(line));

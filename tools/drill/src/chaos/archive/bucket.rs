@@ -108,7 +108,8 @@ impl Bucket {
 
     /// Stores an object, and returns how the request fails nevertheless. The key must be a relative path.
     pub(super) fn put(&mut self, key: &str, bytes: &[u8]) -> io::Result<Option<Failure>> {
-        let (path, has_entries) = (self.directory.join(key), key.contains(ENTRIES));
+        let path = self.directory.join(key);
+        let has_entries = key.contains(ENTRIES);
         if has_entries && self.objects.contains_key(key) && fs::read(&path)? != bytes {
             self.overwritten = Some(key.to_owned());
         }
@@ -159,7 +160,8 @@ impl Bucket {
             }
             _ => return,
         };
-        (open.victim, open.effect) = (Some((key.to_owned(), position)), Some(effect));
+        open.victim = Some((key.to_owned(), position));
+        open.effect = Some(effect);
         self.victims.push(key.to_owned());
     }
 
@@ -210,7 +212,8 @@ mod tests {
 
     #[test]
     fn faults_count_only_when_they_affect_a_request_and_end_with_the_repair() {
-        let (directory, key) = (tempfile::tempdir().unwrap(), "a/entries/1");
+        let directory = tempfile::tempdir().unwrap();
+        let key = "a/entries/1";
         let mut bucket = Bucket::new(directory.path().to_owned());
         bucket.inject(BucketFault::AmbiguousWrite(Failure::Error));
         assert_eq!(bucket.put(key, &[0; 4]).unwrap(), Some(Failure::Error));

@@ -206,7 +206,8 @@ impl Run<'_> {
     /// Injects a fault that lasts until the next repair, and waits until it has affected a request.
     pub(super) fn fault_bucket(&mut self, step: &Step) -> Result<bool, DrillError> {
         let Some(bucket) = self.archive.as_ref().map(|archive| Arc::clone(&archive.bucket)) else { return Ok(false) };
-        let (chaos, choice) = (self.chaos, step.choice as usize);
+        let chaos = self.chaos;
+        let choice = step.choice as usize;
         let failure = [Failure::Error, Failure::Disconnect][choice % 2];
         let fault = match step.action {
             Action::BucketOutage => BucketFault::Outage(failure),

@@ -74,7 +74,8 @@ impl Run<'_> {
         let (Some(archive), Some(Restore { site, time, moment })) = (&self.archive, restore) else { return Ok(()) };
         let mut clients = Clients::new(&self.chaos.runtime, 0);
         clients.connect_to(site.endpoints(0));
-        let (mut originals, mut copies) = (Vec::new(), Vec::<Arc<Running>>::new());
+        let mut originals = Vec::new();
+        let mut copies = Vec::<Arc<Running>>::new();
         for original in &self.flows {
             let Some(flow) = restored(&original.flow) else { continue };
             // The publisher appends one batch, whose arrival shows that all restored messages have been read.
@@ -85,7 +86,9 @@ impl Run<'_> {
             copies.push(copy);
         }
         self.chaos.await_flows("the ends of the restored queues", &copies, Running::undrained)?;
-        let (mut live, mut acknowledged, mut later) = (0, 0, 0);
+        let mut live = 0;
+        let mut acknowledged = 0;
+        let mut later = 0;
         for (original, copy) in originals.iter().zip(&copies) {
             let checked = original.ledger.lock().check_restored(&copy.ledger.lock(), moment);
             let checked = checked.map_err(|it| DrillError::Violation(format!("{} at {time}: {it}", copy.flow.name)))?;

@@ -38,7 +38,8 @@ type Reply = io::Result<Response<Full<Bytes>>>;
 pub(super) async fn serve(listener: TcpListener, bucket: Arc<Mutex<Bucket>>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let (bucket, _) = (Arc::clone(&bucket), stream.set_nodelay(true));
+        let bucket = Arc::clone(&bucket);
+        let _ = stream.set_nodelay(true);
         let service = service_fn(move |request| handle(request, Arc::clone(&bucket)));
         connections.spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
         while connections.try_join_next().is_some() {}
@@ -74,7 +75,8 @@ fn respond(head: &Parts, body: &[u8], bucket: &mut Bucket) -> Reply {
         _ if bucket.is_read_only && !head.method.is_safe() => fail(Failure::Error),
         (&Method::GET, "") => reply(StatusCode::OK, list(bucket, &query)),
         (&Method::POST, "") if query.contains_key("delete") => {
-            let (request, mut deleted) = (String::from_utf8_lossy(body), String::new());
+            let request = String::from_utf8_lossy(body);
+            let mut deleted = String::new();
             for (key, _) in request.split("<Key>").filter_map(|part| part.split_once("</Key>")) {
                 bucket.delete(key)?;
                 let _ = write!(deleted, "<Deleted><Key>{key}</Key></Deleted>");
@@ -126,7 +128,9 @@ fn list(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     let [prefix, delimiter, after, token] = ["prefix", "delimiter", "start-after", "continuation-token"]
         .map(|name| query.get(name).map_or("", String::as_str));
     let mut left = query.get("max-keys").and_then(|it| it.parse().ok()).unwrap_or(PAGE).clamp(1, PAGE);
-    let (mut items, mut last_key, mut last_group) = (String::new(), "", None);
+    let mut items = String::new();
+    let mut last_key = "";
+    let mut last_group = None;
     for (key, object) in bucket.list(prefix, after.max(token)) {
         let end = key[prefix.len()..].find(delimiter).filter(|_| !delimiter.is_empty());
         let group = end.map(|end| &key[..prefix.len() + end + delimiter.len()]);
@@ -136,7 +140,8 @@ fn list(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
                 break;
             }
             left -= 1;
-            let (size, time) = (object.size, rfc3339(object.written_at));
+            let size = object.size;
+            let time = rfc3339(object.written_at);
             let _ = match group {
                 Some(group) => write!(items, "<CommonPrefixes><Prefix>{group}</Prefix></CommonPrefixes>"),
                 None => write!(
@@ -145,7 +150,8 @@ fn list(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
                 ),
             };
         }
-        (last_key, last_group) = (key, group);
+        last_key = key;
+        last_group = group;
     }
     format!("<ListBucketResult>{items}</ListBucketResult>")
 }

@@ -207,7 +207,8 @@ impl Ledger {
     pub(super) fn missing(&self) -> Option<String> {
         self.copies.iter().enumerate().find_map(|(copy, deliveries)| {
             let missing = if self.guarantees.keeps_latest { self.outdated(deliveries) } else { self.lost(deliveries) };
-            let (first, last) = (missing.first()?, missing.last()?);
+            let first = missing.first()?;
+            let last = missing.last()?;
             let count = plural(missing.len(), "confirmed message");
             Some(format!("copy {copy} lacks {count} between {first} and {last}, of {}", self.published()))
         })
@@ -261,7 +262,8 @@ impl Ledger {
     }
 
     fn reordered(&self, deliveries: &[(u64, Delivery)]) -> Option<String> {
-        let (mut highest, mut offsets) = (BTreeMap::new(), BTreeSet::new());
+        let mut highest = BTreeMap::new();
+        let mut offsets = BTreeSet::new();
         let mut is_ordered = |delivery: Delivery| match (self.guarantees.order, delivery) {
             (Order::Any, _) | (Order::Fifo, Delivery::Redelivered) => false,
             (_, Delivery::At(offset)) => offsets.insert(offset),

@@ -70,7 +70,8 @@ impl Ledger {
         let acknowledged = self.times.acknowledged(moment.settled);
         let is_offset = |(_, delivery): &&(u64, Delivery)| matches!(delivery, Delivery::At(_));
         let offsets: BTreeMap<u64, Delivery> = self.copies[0].iter().filter(is_offset).copied().collect();
-        let (mut found, mut previous) = (BTreeSet::new(), None);
+        let mut found = BTreeSet::new();
+        let mut previous = None;
         for &(sequence, delivery) in restored.copies[0].iter().filter(|it| it.0 < self.published()) {
             let problem = if !found.insert(sequence) {
                 "twice"

@@ -57,7 +57,8 @@ async fn open_publisher(client: &Client) -> Result<Connection, ClientError> {
 }
 
 pub(super) async fn publish(mut client: Client, target: Target) -> Result<(), ClientError> {
-    let (mut connection, mut tag) = (open_publisher(&client).await?, 0);
+    let mut connection = open_publisher(&client).await?;
+    let mut tag = 0;
     loop {
         publish_batch(&mut client, &mut connection, &mut tag, target).await?;
     }
@@ -87,7 +88,8 @@ async fn send(
     for message in messages {
         // Every message has a priority, a group, a delay and a deduplication key. Each queue ignores those that it does not use.
         let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY)).unwrap_or_default());
-        let (group, key) = (Value::text(message.key.to_string()), Value::text(message.sequence.to_string()));
+        let group = Value::text(message.key.to_string());
+        let key = Value::text(message.sequence.to_string());
         let headers = FieldTable::from([("x-group-id", group), ("x-delay", delay), ("x-deduplication-header", key)]);
         let priority = u8::try_from(message.key).ok();
         let properties =
@@ -125,7 +127,8 @@ pub(in crate::chaos) async fn next_event(connection: &mut Connection) -> Result<
 
 /// Publishes to a queue, and now and then purges it, or deletes it and declares it again.
 pub(super) async fn recycle(mut client: Client) -> Result<(), ClientError> {
-    let (mut connection, mut tag) = (open_publisher(&client).await?, 0);
+    let mut connection = open_publisher(&client).await?;
+    let mut tag = 0;
     let queue = ShortStr::truncated(client.name());
     let declare = queue::Declare { queue: queue.clone(), durable: true, ..Default::default() };
     loop {
@@ -155,13 +158,15 @@ pub(super) async fn recycle(mut client: Client) -> Result<(), ClientError> {
 
 /// Publishes each batch by a new binding, which another connection has just created through any node.
 pub(super) async fn rebind(mut client: Client) -> Result<(), ClientError> {
-    let (mut publisher, mut tag) = (open_publisher(&client).await?, 0);
+    let mut publisher = open_publisher(&client).await?;
+    let mut tag = 0;
     client.choose_node();
     let mut binder = Connection::connect(&client.uri, &OPTIONS).await?;
     loop {
         let messages = client.next_batch().await;
         let routing_key = ShortStr::truncated(&format!("{}.{}", client.name(), client.ledger().published()));
-        let (queue, key) = (ShortStr::truncated(client.name()), routing_key.clone());
+        let queue = ShortStr::truncated(client.name());
+        let key = routing_key.clone();
         let bind = queue::Bind { queue: queue.clone(), exchange: DIRECT, routing_key: key, ..Default::default() };
         binder.call(CHANNEL, &bind).await?;
         let method = basic::Publish { exchange: DIRECT, routing_key: routing_key.clone(), ..Default::default() };
@@ -181,7 +186,8 @@ pub(super) async fn forward(client: Client) -> Result<(), ClientError> {
         .call(CHANNEL, &basic::Consume { queue: ShortStr::truncated(client.name()), ..Default::default() })
         .await?;
     loop {
-        let ((deliver, content), frame_max) = (next_delivery(&mut connection).await?, connection.frame_max());
+        let (deliver, content) = next_delivery(&mut connection).await?;
+        let frame_max = connection.frame_max();
         connection.out.publish(CHANNEL, &publish, &content.properties, &content.body, frame_max);
         connection.out.ack(CHANNEL, deliver.delivery_tag, false);
         // A failed commit closes the channel.
@@ -195,7 +201,8 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
     let is_second = matches!(mode, Mode::DeadLetters | Mode::SlowDeadLetters);
     let queue = if is_second { dead_letter_queue(client.name()) } else { client.name().to_owned() };
     let start = (mode == Mode::Stream).then(|| FieldTable::from([("x-stream-offset", Value::from("first"))]));
-    let (queue, arguments) = (ShortStr::truncated(&queue), start.unwrap_or_default());
+    let queue = ShortStr::truncated(&queue);
+    let arguments = start.unwrap_or_default();
     connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;
     loop {
         let (deliver, Content { properties, body }) = next_delivery(&mut connection).await?;

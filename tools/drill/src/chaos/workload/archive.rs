@@ -47,11 +47,13 @@ pub(in crate::chaos) fn restored(flow: &Flow) -> Option<Flow> {
 /// Alternates between a stream's unread messages and random older ones.
 async fn reread(mut client: Client) -> Result<(), ClientError> {
     loop {
-        let (unread, is_draining) = (client.ledger().next_offset(client.copy), client.running.is_draining());
+        let unread = client.ledger().next_offset(client.copy);
+        let is_draining = client.running.is_draining();
         let is_old = !is_draining && client.random.random_ratio(2, 3);
         let first = if is_old { client.random.random_range(0..=unread) } else { unread };
         let start = Value::from(i64::try_from(first).unwrap_or_default());
-        let (queue, arguments) = (ShortStr::truncated(client.name()), FieldTable::from([("x-stream-offset", start)]));
+        let queue = ShortStr::truncated(client.name());
+        let arguments = FieldTable::from([("x-stream-offset", start)]);
         let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
         connection.call(CHANNEL, &basic::Qos { prefetch_count: PREFETCH, ..Default::default() }).await?;
         connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;

@@ -120,7 +120,8 @@ pub(in crate::chaos) struct Running {
 
 impl Running {
     pub(in crate::chaos) fn new(flow: Flow, ledger: Ledger) -> Arc<Self> {
-        let (ledger, drain_from) = (Mutex::new(ledger), watch::Sender::new(None));
+        let ledger = Mutex::new(ledger);
+        let drain_from = watch::Sender::new(None);
         Arc::new(Self { flow, ledger, drain_from, last_error: Mutex::default() })
     }
 

@@ -61,7 +61,8 @@ async fn redrive(mut client: Client) -> Result<(), ClientError> {
     loop {
         tokio::time::sleep(REDRIVE_INTERVAL).await;
         let Some(node) = client.endpoints.any("amqp", client.site, &mut client.random) else { continue };
-        let (api, path) = (warren_http_client::Client::with_timeout(node.api, OPTIONS.timeout), path.clone());
+        let api = warren_http_client::Client::with_timeout(node.api, OPTIONS.timeout);
+        let path = path.clone();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || api.post::<IgnoredAny>(&path, &json!({}))).await {
             *client.running.last_error.lock() = Some(error.to_string());
         }

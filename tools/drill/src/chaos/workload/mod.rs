@@ -205,13 +205,16 @@ impl Clients {
         site: usize,
         copy: usize,
     ) -> impl Future<Output = ()> + use<> {
-        let (running, endpoints) = (Arc::clone(running), self.endpoints.clone());
-        let (mut random, disconnected) = (SmallRng::from_rng(&mut self.random), Arc::clone(&self.disconnected));
+        let running = Arc::clone(running);
+        let endpoints = self.endpoints.clone();
+        let mut random = SmallRng::from_rng(&mut self.random);
+        let disconnected = Arc::clone(&self.disconnected);
         async move {
             loop {
                 let disconnected = disconnected.notified();
                 if let Some(uri) = endpoints.choose(&running.flow, site, &mut random) {
-                    let (random, endpoints) = (SmallRng::from_rng(&mut random), endpoints.clone());
+                    let random = SmallRng::from_rng(&mut random);
+                    let endpoints = endpoints.clone();
                     let client = Client { running: Arc::clone(&running), uri, random, endpoints, site, copy };
                     tokio::select! {
                         result = session(client) => match result {

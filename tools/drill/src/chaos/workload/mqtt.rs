@@ -92,7 +92,8 @@ struct Connection {
 impl Connection {
     /// Also returns whether the broker has resumed a session.
     async fn open(client: &Client, role: Role) -> Result<(Self, bool), ClientError> {
-        let (uri, is_persistent) = (&client.uri, role == Role::PersistentSubscriber);
+        let uri = &client.uri;
+        let is_persistent = role == Role::PersistentSubscriber;
         let connect = Connect {
             clean_start: !is_persistent,
             keep_alive: 0,

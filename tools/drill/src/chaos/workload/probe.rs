@@ -31,7 +31,8 @@ pub(in crate::chaos) async fn probe(
 async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<(Duration, Instant), ClientError> {
     let mut connection = Connection::connect(uri, &OPTIONS).await?;
     connection.call(CHANNEL, &confirm::Select::default()).await?;
-    let (new, mut median) = (format!("{PROBE}-{:08x}", rand::random::<u32>()), Duration::ZERO);
+    let new = format!("{PROBE}-{:08x}", rand::random::<u32>());
+    let mut median = Duration::ZERO;
     for name in [PROBE, &new] {
         let queue = ShortStr::truncated(name);
         *stage = format!("declare {name}");
@@ -60,9 +61,11 @@ async fn await_fast_confirms(
     let method = basic::Publish { routing_key: queue.clone(), ..Default::default() };
     let properties = PropertiesBuilder { delivery_mode: Some(2), ..Default::default() }.encode();
     // It does not fit into a small packet.
-    let (body, mut times) = (Bytes::from_static(&[0; 2000]), Vec::new());
+    let body = Bytes::from_static(&[0; 2000]);
+    let mut times = Vec::new();
     loop {
-        let (sent, frame_max) = (Instant::now(), connection.frame_max());
+        let sent = Instant::now();
+        let frame_max = connection.frame_max();
         connection.out.publish(CHANNEL, &method, &properties, &body, frame_max);
         let Event::Method(Method::BasicAck(_)) = next_event(connection).await? else {
             return Err(connection.unexpected("answer to a publish"));

@@ -43,9 +43,11 @@ async fn publish(mut client: Client, protocol: Protocol) -> Result<(), ClientErr
         rate: None,
         timeout: OPTIONS.timeout,
     };
-    let (mut sender, mut number) = (plan.connect().await.map_err(|error| failed(&client, error))?, 0);
+    let mut sender = plan.connect().await.map_err(|error| failed(&client, error))?;
+    let mut number = 0;
     loop {
-        let (mut batch, mut unanswered) = (client.next_batch().await.into_iter(), BTreeMap::new());
+        let mut batch = client.next_batch().await.into_iter();
+        let mut unanswered = BTreeMap::new();
         loop {
             while let Some((numbers, is_confirm)) = sender.next_answer()? {
                 for sequence in numbers.filter_map(|number| unanswered.remove(&number)).filter(|_| is_confirm) {

@@ -66,10 +66,12 @@ async fn publish(mut client: Client) -> Result<(), ClientError> {
 /// A consumer that continues after its stored offset.
 async fn consume(client: Client) -> Result<(), ClientError> {
     let mut connection = Connection::open(&client).await?;
-    let (reference, stream) = (string(&format!("copy-{}", client.copy)), string(client.name()));
+    let reference = string(&format!("copy-{}", client.copy));
+    let stream = string(client.name());
     let stored = connection.call(Key::QueryOffset, &[&reference, &stream]).await?;
     let start = stored.and_then(|mut reply| reply.try_get_u64().ok()).map_or(0, |offset| offset + 1);
-    let (absolute_offset, credit) = (4u16.to_be_bytes(), 1u16.to_be_bytes());
+    let absolute_offset = 4u16.to_be_bytes();
+    let credit = 1u16.to_be_bytes();
     connection.call(Key::Subscribe, &[ID, &stream, &absolute_offset, &start.to_be_bytes(), &credit]).await?;
     loop {
         let chunk = connection.receive(Key::Deliver as u16).await?;
@@ -113,7 +115,8 @@ struct Connection {
 
 impl Connection {
     async fn open(client: &Client) -> Result<Self, ClientError> {
-        let (socket, uri) = (client.socket().await?, &client.uri);
+        let socket = client.socket().await?;
+        let uri = &client.uri;
         let mut connection = Self { socket, input: FrameReader::new(u32::MAX), output: BytesMut::new() };
         let login = format!("\0{}\0{}", uri.username, uri.password);
         connection.call(Key::SaslAuthenticate, &[&string("PLAIN"), &sized(login.as_bytes())]).await?;
@@ -124,7 +127,8 @@ impl Connection {
     }
 
     fn send(&mut self, key: Key, fields: &[&[u8]]) {
-        let (key, version) = ((key as u16).to_be_bytes(), 1u16.to_be_bytes());
+        let key = (key as u16).to_be_bytes();
+        let version = 1u16.to_be_bytes();
         self.output.put_slice(&sized(&[&key[..], &version, &fields.concat()].concat()));
     }
 
@@ -146,7 +150,8 @@ impl Connection {
         loop {
             let Self { socket, input, output } = self;
             while let Some(mut frame) = input.next_frame().map_err(|error| socket.failed(error))? {
-                let (key, _version) = (frame.try_get_u16().unwrap_or_default(), frame.try_get_u16());
+                let key = frame.try_get_u16().unwrap_or_default();
+                let _version = frame.try_get_u16();
                 if key == expected {
                     return Ok(frame);
                 } else if key != Key::Heartbeat as u16 && key != Key::Tune as u16 {

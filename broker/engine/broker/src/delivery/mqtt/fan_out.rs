@@ -99,7 +99,8 @@ impl Subscribers {
         if outbox.is_empty() {
             return None;
         }
-        let (state, mut lag) = (self.state.read(), Lag::default());
+        let state = self.state.read();
+        let mut lag = Lag::default();
         for (audience, publications) in &outbox.0 {
             for scope in audience.scopes() {
                 let Some(filters) = state.filters_of(&scope.vhost, &scope.exchange) else { continue };
@@ -136,7 +137,9 @@ impl Subscribers {
         lag: &mut Lag,
         mut forward: impl FnMut(NodeId, &Bytes),
     ) {
-        let (mut run, mut topic, mut matches) = (Run::default(), "", Matches::new());
+        let mut run = Run::default();
+        let mut topic = "";
+        let mut matches = Matches::new();
         let mut nodes = SmallVec::<[NodeId; 4]>::new();
         for encoded in publications {
             let Some(publication) = Publication::parse(encoded) else { continue };
@@ -171,7 +174,8 @@ impl Subscribers {
         if run.count() == 0 {
             return;
         }
-        let (run, mut full) = (Arc::new(std::mem::take(run)), 0);
+        let run = Arc::new(std::mem::take(run));
+        let mut full = 0;
         let push = |inbox: &Arc<Inbox>| {
             let pushed = inbox.push(&run);
             full += u64::from(pushed.is_dropped);

@@ -75,7 +75,8 @@ impl Inbox {
             state.runs.push_back(Waiting::InMemory(Arc::clone(run)));
             state.limit_if_blocked(&self.spool);
         }
-        let (waker, is_lagging) = (state.waker.take(), self.is_lagging(&state));
+        let waker = state.waker.take();
+        let is_lagging = self.is_lagging(&state);
         drop(state);
         waker.into_iter().for_each(Waker::wake);
         Pushed { is_dropped, is_lagging }

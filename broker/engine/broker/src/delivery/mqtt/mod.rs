@@ -54,12 +54,15 @@ pub async fn publish(
     publications: Vec<(Bytes, Sender)>,
     intercept: impl Fn(usize, &mut MqttPublish<'_>),
 ) -> Vec<Published> {
-    let (routing, mut outbox, name) = (broker.routing(), Outbox::default(), ShortStr::truncated(exchange));
+    let routing = broker.routing();
+    let mut outbox = Outbox::default();
+    let name = ShortStr::truncated(exchange);
     let route = |(index, (body, sender)): (usize, (Bytes, Sender))| {
         let Some(publication) = Publication::parse(&body) else { return Default::default() };
         let mut publish = MqttPublish::new(&name, publication, sender, false);
         intercept(index, &mut publish);
-        let (key, metadata) = (publish.address().1.as_str(), publish.metadata());
+        let key = publish.address().1.as_str();
+        let metadata = publish.metadata();
         let addressed = Addressed { keys: &[key], topic: publish.topic(), metadata: Some(&metadata) };
         let route = routing.route_message(vhost, exchange, addressed).unwrap_or_default();
         if let Some(view) = publish.properties() {

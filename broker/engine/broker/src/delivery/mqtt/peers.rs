@@ -47,7 +47,9 @@ impl Peer {
             return publications.len() as u64;
         }
         let total = publications.iter().map(|publication| publication.len() as u64).sum();
-        let (mut notices, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut notices = Vec::new();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for publication in publications {
             if bytes >= NOTICE_BYTES {
                 notices.push(Notice::Publish(Arc::clone(scope), std::mem::take(&mut batch)));
@@ -76,7 +78,8 @@ impl Subscribers {
                 let notice = |filters: &[String]| Notice::Subscribe(Arc::clone(&scope), filters.to_vec());
                 link.send_notices(filters.chunks(MAX_FILTERS).map(notice));
             }
-            let (synced, paced) = (watch::Sender::new(0), watch::Sender::new(0));
+            let synced = watch::Sender::new(0);
+            let paced = watch::Sender::new(0);
             state.peers.insert(node, Peer { link, synced, sent: AtomicU64::new(0), paced });
         });
     }

@@ -113,7 +113,8 @@ impl Subscribers {
         topic: impl FnOnce() -> Option<&'a str>,
     ) -> Option<Arc<Scope>> {
         let state = self.is_used.load(Acquire).then(|| self.state.read())?;
-        let (filters, mut is_matched) = (state.filters_of(vhost, exchange)?, false);
+        let filters = state.filters_of(vhost, exchange)?;
+        let mut is_matched = false;
         filters.tree.for_matching_filters(topic()?, |_| is_matched = true);
         is_matched.then(|| Arc::clone(&filters.scope))
     }

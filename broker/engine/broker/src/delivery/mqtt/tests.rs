@@ -56,7 +56,8 @@ fn is_ready(future: impl Future) -> bool {
 #[test]
 fn each_subscriber_receives_its_messages_once_and_in_order() {
     let subscribers = Arc::default();
-    let (all, one) = (subscriber(&subscribers, &["#", "a/+", "+/1"]), subscriber(&subscribers, &["a/1"]));
+    let all = subscriber(&subscribers, &["#", "a/+", "+/1"]);
+    let one = subscriber(&subscribers, &["a/1"]);
     let mut elsewhere = Subscriber::new(&subscribers, "other", "x", BUFFER, Spool::default());
     elsewhere.subscribe("#");
     let sent = ["a/1", "a/1", "a/2", "$a/1", "b", "a/1"];
@@ -90,7 +91,8 @@ fn only_the_first_and_last_subscriber_of_a_filter_invalidate_routes() {
 #[tokio::test]
 async fn a_blocked_subscriber_loses_messages_without_delaying_others() {
     let subscribers = Arc::default();
-    let (slow, fast) = (subscriber(&subscribers, &["a"]), subscriber(&subscribers, &["a"]));
+    let slow = subscriber(&subscribers, &["a"]);
+    let fast = subscriber(&subscribers, &["a"]);
     assert!(!is_ready(slow.ready(false)));
     for _ in 0..100 {
         assert!(send(&subscribers, &["a"], BUFFER / 10).is_none());
@@ -157,7 +159,8 @@ type Peers = Vec<(NodeId, std::net::SocketAddr)>;
 
 /// Two nodes, and the list of the peers that they dial.
 async fn pair() -> ([Arc<Subscribers>; 2], watch::Sender<Peers>) {
-    let (nodes, peers) = (<[Arc<Subscribers>; 2]>::default(), watch::Sender::<Peers>::default());
+    let nodes = <[Arc<Subscribers>; 2]>::default();
+    let peers = watch::Sender::<Peers>::default();
     for (node, subscribers) in (1..).map(NodeId).zip(&nodes) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         peers.send_modify(|peers| peers.push((node, listener.local_addr().unwrap())));
@@ -192,7 +195,8 @@ async fn receive(subscriber: &Subscriber, count: usize) -> Vec<String> {
 #[tokio::test]
 async fn filters_reach_other_nodes_and_last_as_long_as_the_link() {
     let ([here, there], peers) = pair().await;
-    let (mut first, second) = (subscriber(&there, &["a/#", "+/1"]), subscriber(&there, &["a/#"]));
+    let mut first = subscriber(&there, &["a/#", "+/1"]);
+    let second = subscriber(&there, &["a/#"]);
     second.installed().await;
     assert!(send(&here, &["a/1", "c", "b/1", "a/2"], 1).is_none());
     assert_eq!(receive(&first, 3).await, ["a/1", "b/1", "a/2"]);
@@ -203,7 +207,8 @@ async fn filters_reach_other_nodes_and_last_as_long_as_the_link() {
     assert!(is_wanted(&here, "a"));
 
     first.subscribe("late");
-    let (installed, listed) = (first.installed(), peers.send_replace(Vec::new()));
+    let installed = first.installed();
+    let listed = peers.send_replace(Vec::new());
     timeout(DEADLINE, installed).await.unwrap();
     until(|| here.state.read().filters.is_empty()).await;
     peers.send_replace(listed);

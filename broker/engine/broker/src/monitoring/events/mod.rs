@@ -138,7 +138,8 @@ impl Events {
         if !self.has_subscribers() {
             return;
         }
-        let (mut event, now) = (event(), since_1970());
+        let mut event = event();
+        let now = since_1970();
         let millis = Value::I64(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
         event.fields.push(("timestamp_in_ms", millis));
         self.watchers.send(&event);
@@ -165,7 +166,8 @@ impl Events {
     }
 
     fn publish(&self, exchange: &'static str, key: &'static str, properties: Generated, body: Bytes) {
-        let (exchange, routing_key) = (exchange.into(), key.into());
+        let exchange = exchange.into();
+        let routing_key = key.into();
         if self.to.try_send(Message::bare(exchange, routing_key, properties.encode(), body)).is_err() {
             self.lost.fetch_add(1, Relaxed);
         }
@@ -182,7 +184,8 @@ pub async fn publish(mut queue: EventQueue, broker: Arc<dyn Broker>) {
         let event_vhost = broker.catalog().event_vhost();
         let routed = messages.drain(..).filter_map(|message: Message| {
             let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-            let (exchange, key) = (text(&message.exchange), text(&message.routing_key));
+            let exchange = text(&message.exchange);
+            let key = text(&message.routing_key);
             let vhost = if exchange == EVENT_EXCHANGE { event_vhost.as_str() } else { DEFAULT_VHOST };
             let route = routing.route_message(vhost, &exchange, Addressed { keys: &[&key], ..Addressed::default() })?;
             outbox.push(route.audience, &message);

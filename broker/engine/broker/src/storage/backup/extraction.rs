@@ -28,7 +28,8 @@ impl<'a> Extraction<'a> {
     /// Begins with all live messages missing.
     #[must_use]
     pub fn new(state: &'a QueueState, wanted: Wanted) -> Self {
-        let (missing, stream) = (state.live().clone(), wanted.has_state.then(|| StreamState::of(state)));
+        let missing = state.live().clone();
+        let stream = wanted.has_state.then(|| StreamState::of(state));
         Self { state, wanted, missing, compacted: RangeSet::new(), due: DueTimes::default(), stream }
     }
 
@@ -74,7 +75,8 @@ impl<'a> Extraction<'a> {
     pub fn finish(self) -> Note {
         let Self { state, wanted: Wanted { has_state, has_saved_state, .. }, missing, compacted, stream, .. } = self;
         let missing = missing.iter().map(|range| (range.start, range.end - 1)).collect();
-        let (next, mut records) = (state.next_offset().0, BytesMut::new());
+        let next = state.next_offset().0;
+        let mut records = BytesMut::new();
         // Earlier releases can restore a stream whose messages imply its state.
         let lacks_last = next > 0 && (!state.live().contains(next - 1) || compacted.contains(next - 1));
         let stream = stream.filter(|stream| !stream.is_empty() || lacks_last);

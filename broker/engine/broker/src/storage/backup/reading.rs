@@ -287,8 +287,10 @@ mod tests {
             .iter()
             .map(|queue| Wanted { queue: *queue, is_delay_queue: false, has_state: false, has_saved_state: true })
             .collect();
-        let (mut meanwhile, mut buffer) = (Some(meanwhile), BytesMut::new());
-        let (mut messages, mut notes) = (Vec::new(), Vec::new());
+        let mut meanwhile = Some(meanwhile);
+        let mut buffer = BytesMut::new();
+        let mut messages = Vec::new();
+        let mut notes = Vec::new();
         read(database, repairs, &wanted, Duration::ZERO, |chunk| {
             // The first chunk is sent while writes are suspended.
             if !buffer.is_empty()

@@ -176,18 +176,21 @@ impl Saved {
     }
 
     fn decode_block(mut from: Bytes) -> Option<Self> {
-        let (offset, time) = (Offset(number(&mut from)?), number(&mut from)?);
+        let offset = Offset(number(&mut from)?);
+        let time = number(&mut from)?;
         Some(Self { offset, time, message: Rows::new(&from).next()?.ok()?.message(&from) })
     }
 
     fn decode(mut from: Bytes) -> Option<Self> {
-        let (offset, time) = (Offset(number(&mut from)?), number(&mut from)?);
+        let offset = Offset(number(&mut from)?);
+        let time = number(&mut from)?;
         let mut short = || {
             let length = usize::from(*from.first()?);
             part(&mut from, 1)?;
             part(&mut from, length)
         };
-        let (exchange, routing_key) = (short()?, short()?);
+        let exchange = short()?;
+        let routing_key = short()?;
         let length = u32::from_le_bytes(*part(&mut from, 4)?.first_chunk()?) as usize;
         let properties = part(&mut from, length)?;
         Some(Self { offset, time, message: Message::bare(exchange, routing_key, properties, from) })
@@ -294,7 +297,8 @@ mod tests {
         /// Records are decoded correctly however the input is split.
         #[test]
         fn records_round_trip(records in proptest::collection::vec(record(), 0..6), piece in 1usize..700) {
-            let (mut buffer, mut found) = (BytesMut::new(), Vec::new());
+            let mut buffer = BytesMut::new();
+            let mut found = Vec::new();
             for piece in encode(&records).chunks(piece) {
                 buffer.extend_from_slice(piece);
                 while let Some(record) = take(&mut buffer).unwrap() {

@@ -47,7 +47,9 @@ impl EntryDigest {
         let messages = if with_messages { record::messages(entry)? } else { Vec::new() };
         let messages = messages.into_iter().map(|(offset, message)| {
             let body: &[u8] = if message.envelope.is_batch() { &[] } else { &message.body };
-            let (exchange, key, envelope) = (&message.exchange, &message.routing_key, message.envelope.as_bytes());
+            let exchange = &message.exchange;
+            let key = &message.routing_key;
+            let envelope = message.envelope.as_bytes();
             let digest = digest(&[exchange, key, envelope, &message.properties, body]);
             MessageDigest { offsets: offset.0..offset.0 + message.span(), digest }
         });

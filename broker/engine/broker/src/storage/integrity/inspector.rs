@@ -134,13 +134,15 @@ impl Inspector {
             }
             std::thread::sleep(POLL);
         };
-        let (durable, commit, is_behind) = (log.durable, log.commit.min(log.durable), !has_reached(&log));
+        let durable = log.durable;
+        let commit = log.commit.min(log.durable);
+        let is_behind = !has_reached(&log);
         let mut findings = Findings::default();
         findings.damaged.extend(log.damage.filter(|damage| damage.lost && !damage.unsynced).map(|damage| damage.entry));
         let report = |state, findings| Ok(Some(StateReport { state, durable, findings }));
 
-        let (moment, mut reader) =
-            (self.database.snapshot(Duration::ZERO, || {}), self.reader(queue, log, REPAIR_TIMEOUT));
+        let moment = self.database.snapshot(Duration::ZERO, || {});
+        let mut reader = self.reader(queue, log, REPAIR_TIMEOUT);
         let mut recovery = match reader.checkpoint(&moment) {
             Err(StoreError::Damaged { index, .. }) => {
                 findings.damaged.push(index);
@@ -148,7 +150,8 @@ impl Inspector {
             }
             read => read?.0,
         };
-        let (first, checkpoint) = (recovery.first(), recovery.first().before());
+        let first = recovery.first();
+        let checkpoint = recovery.first().before();
         let last = at.map_or(commit.max(checkpoint), |at| at.index);
         if is_behind || checkpoint > last {
             return report(if is_behind { StateAt::Behind } else { StateAt::Passed }, findings);
@@ -188,7 +191,9 @@ impl Inspector {
         with_messages: bool,
     ) -> Result<Option<EntryPage>, StoreError> {
         let Some(log) = self.stored_log(queue) else { return Ok(None) };
-        let (mut entries, mut messages, mut malformed) = (Vec::new(), 0, None);
+        let mut entries = Vec::new();
+        let mut messages = 0;
+        let mut malformed = None;
         let (next, findings) = self.read(queue, log, indexes, (PAGE_BYTES, REPAIR_TIMEOUT), |index, entry| {
             match EntryDigest::of(entry, with_messages) {
                 Ok(digest) => {
@@ -210,7 +215,8 @@ impl Inspector {
     /// The bucket does not return the first of the entries.
     pub fn offloaded(&self, queue: QueueId, first: Index) -> Result<Option<EntryPage>, OffloadedError> {
         let Some(log) = self.stored_log(queue) else { return Ok(None) };
-        let (first, offloaded) = (first.max(log.offloaded.start), log.base);
+        let first = first.max(log.offloaded.start);
+        let offloaded = log.base;
         let reader = self.reader(queue, log, Duration::ZERO).with_bucket_timeout(BUCKET_TIMEOUT);
         let read = if first <= offloaded { reader.check_offloaded(first)? } else { Vec::new() };
         let findings = Findings { bytes: read.iter().map(|entry| entry.len() as u64).sum(), ..Findings::default() };
@@ -239,7 +245,8 @@ impl Inspector {
         (max_bytes, repair_timeout): (usize, Duration),
         mut visit: impl FnMut(Index, &Bytes) -> bool,
     ) -> Result<(Index, Findings), StoreError> {
-        let (first, last) = (log.base.next().max(*indexes.start()), log.durable.min(*indexes.end()));
+        let first = log.base.next().max(*indexes.start());
+        let last = log.durable.min(*indexes.end());
         let mut findings = Findings::default();
         if first > last {
             return Ok((Index(indexes.end().0.saturating_add(1)), findings));

@@ -120,7 +120,8 @@ impl Pass {
                 }
             }
             self.queues.pop();
-            (self.next, self.last) = (Index(0), None);
+            self.next = Index(0);
+            self.last = None;
         }
         Ok(cost)
     }
@@ -168,9 +169,11 @@ impl Scrubber {
     async fn complete(self: &Arc<Self>, mut pass: Pass, mut progress: Progress) -> Option<Progress> {
         let inspector = Arc::clone(&self.inspector);
         warren_tasks::spawn_blocking(move || inspector.evict_tables()).await.ok()?;
-        let (bandwidth, mut saved) = (self.settings.bandwidth.max(1), None::<Instant>);
+        let bandwidth = self.settings.bandwidth.max(1);
+        let mut saved = None::<Instant>;
         loop {
-            let (scrubber, cost) = (Arc::clone(self), (bandwidth / 4).clamp(1, MAX_STEP_BYTES));
+            let scrubber = Arc::clone(self);
+            let cost = (bandwidth / 4).clamp(1, MAX_STEP_BYTES);
             let step = warren_tasks::spawn_blocking(move || {
                 let stepped = pass.step(&scrubber.inspector, cost, &scrubber.stats);
                 progress.next = pass.position();
@@ -212,13 +215,16 @@ mod tests {
     #[test]
     fn a_pass_that_restarts_after_every_step_reads_each_entry_once() {
         let directory = tempfile::tempdir().unwrap();
-        let (store, queue) = (open(directory.path(), &Options::new("a")).unwrap(), QueueId(2));
+        let store = open(directory.path(), &Options::new("a")).unwrap();
+        let queue = QueueId(2);
         let entries = (1..=20).map(|index| entry(1, index)).collect();
         store.commit(&[(queue, Some(Write::Append { first: Index(1), entries }))]).unwrap();
         let repairs = Arc::new(FakeRepairs::of(store.clone(), queue));
         repairs.flip(Index(17));
-        let (inspector, stats) = (Inspector::new(store, repairs.clone()), Mutex::default());
-        let (file, size) = (directory.path().join(FILE), entry(1, 1).len() as u64);
+        let inspector = Inspector::new(store, repairs.clone());
+        let stats = Mutex::default();
+        let file = directory.path().join(FILE);
+        let size = entry(1, 1).len() as u64;
         let mut steps = 0;
         while steps == 0 || Progress::load(&file).next.is_some() {
             let next = Progress::load(&file).next.unwrap_or_default();
@@ -234,7 +240,8 @@ mod tests {
 
     #[test]
     fn the_interval_counts_from_the_start_of_the_last_pass() {
-        let (done, interval) = (Progress { started: 10_000, completed: 12_000, next: None }, Duration::from_secs(60));
+        let done = Progress { started: 10_000, completed: 12_000, next: None };
+        let interval = Duration::from_secs(60);
         assert_eq!(done.delay(30_000, interval), Duration::from_secs(40));
         assert_eq!(done.delay(90_000, interval), Duration::ZERO);
         assert_eq!(done.delay(5_000, interval), Duration::ZERO);

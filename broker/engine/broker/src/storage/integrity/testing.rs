@@ -32,13 +32,15 @@ pub(crate) struct FakeRepairs {
 
 impl FakeRepairs {
     pub(crate) fn of(store: Arc<dyn LogStore>, queue: QueueId) -> Self {
-        let (mut log, mut originals) = (StoredLog::default(), BTreeMap::new());
+        let mut log = StoredLog::default();
+        let mut originals = BTreeMap::new();
         let mut visit = |index, entry: Bytes| {
             let position = record::position(&entry).unwrap();
             if log.history.last().is_none_or(|first| first.epoch < position.epoch) {
                 log.history.push(position);
             }
-            (log.durable, log.commit) = (index, index);
+            log.durable = index;
+            log.commit = index;
             originals.insert(index, entry);
             Ok(())
         };

@@ -135,7 +135,8 @@ impl Leader {
         budget: &mut Budget,
         cluster: &Cluster,
     ) -> Option<(ReadTarget, usize)> {
-        let (is_delay_queue, settings) = (self.shared.is_delay_queue(), &cluster.settings);
+        let is_delay_queue = self.shared.is_delay_queue();
+        let settings = &cluster.settings;
         let Shared { queue, rules, stage, intake, bodies, statistics, .. } = &mut self.shared;
         match reader {
             _ if *stage == Stage::Inheriting => None,

@@ -24,7 +24,8 @@ impl Arrivals {
         if self.0.back().is_some_and(|(_, last)| time.abs_diff(*last) < RESOLUTION) {
             return;
         }
-        let (points, oldest) = (&mut self.0, oldest());
+        let points = &mut self.0;
+        let oldest = oldest();
         points.push_back((first, time));
         while points.get(1).is_some_and(|(offset, _)| *offset <= oldest) {
             points.pop_front();

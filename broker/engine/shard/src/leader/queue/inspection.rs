@@ -124,7 +124,8 @@ impl Leader {
     /// The selected messages, ascending. `None` until the inherited log is committed, and for the ready ones until it is
     /// examined.
     pub(crate) fn list(&self, selection: &Selection, replica: &Replica) -> Option<Vec<Listed>> {
-        let (queue, state) = (self.queue()?, replica.queue_state());
+        let queue = self.queue()?;
+        let state = replica.queue_state();
         let offsets: Vec<u64> = match *selection {
             Selection::All { from, limit } => {
                 let ranges = state.live().iter_from(from);

@@ -271,7 +271,8 @@ impl Intake {
 
     /// Adds a message to the queue, with the metadata from its envelope.
     fn examine(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Message)) {
-        let (rules, (time, offset, message)) = (&*self.rules, stored);
+        let rules = &*self.rules;
+        let (time, offset, message) = stored;
         let envelope = message.envelope();
         self.keys.insert(rules, offset, &envelope.annotations);
         if rules.kind == Kind::Delayed && self.schedule.take(queue, stored, &envelope) {

@@ -85,9 +85,11 @@ impl Statistics {
 
 /// Estimates the mean size of the messages after the sample, which took `log_bytes` of the log.
 fn mean_beyond(sample: &[(u64, u32)], log_bytes: u64, queue: &Queue<ConsumerKey>, replica: &Replica) -> u64 {
-    let (sampled, bytes) = (sample.len().max(1) as u64, sample.iter().map(|(_, size)| u64::from(*size)).sum::<u64>());
+    let sampled = sample.len().max(1) as u64;
+    let bytes = sample.iter().map(|(_, size)| u64::from(*size)).sum::<u64>();
     let end = sample.last().map_or(0, |(offset, _)| offset + 1);
-    let (unweighed, next) = (queue.unweighed(), replica.next_offset().0);
+    let unweighed = queue.unweighed();
+    let next = replica.next_offset().0;
     // The size of the remaining log is a better estimate than the sample, unless most of it is settled.
     let is_dense = (unweighed.len() - unweighed.len_below(end)) * 2 > next.saturating_sub(end);
     match replica.parts(Offset(end)).find(|(first, ..)| (end..next).contains(&first.0)) {

@@ -46,7 +46,8 @@ impl Traces {
     pub(super) fn kept(&mut self, entry: &Bytes, assignment: &Arc<Assignment>) {
         if self.is_on {
             for (offset, message) in record::messages(entry).unwrap_or_default() {
-                let (offsets, event) = (only(offset), TraceEvent::Kept(Arc::clone(assignment)));
+                let offsets = only(offset);
+                let event = TraceEvent::Kept(Arc::clone(assignment));
                 self.notes.push(Trace { offsets, id: id(&message), event });
             }
         }

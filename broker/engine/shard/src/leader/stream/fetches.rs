@@ -203,7 +203,8 @@ impl Open {
     /// Adds the messages before `limit` that are in memory.
     fn collect(&self, fetched: &mut Fetched, limit: u64, source: &mut Source<'_>) {
         let Fetch { max_bytes, isolation, ref filter, .. } = self.fetch;
-        let (state, settings) = (source.replica.queue_state(), source.settings);
+        let state = source.replica.queue_state();
+        let settings = source.settings;
         let is_wanted = |stored: &&Stored| {
             (isolation != Isolation::Visible || filter::is_visible(state, stored))
                 && filter::matches(filter.as_deref(), &stored.message)

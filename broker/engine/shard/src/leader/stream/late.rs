@@ -65,7 +65,8 @@ fn each_key(message: &Message, settings: &Settings, mut visit: impl FnMut(u32, K
 impl Late {
     /// Starts to read the log for these publishes.
     fn new(held: Vec<Publish>, replica: &Replica, settings: &Settings) -> Self {
-        let (mut wanted, mut held_bytes) = (FxHashSet::default(), 0);
+        let mut wanted = FxHashSet::default();
+        let mut held_bytes = 0;
         for (_, message) in held.iter().flat_map(|publish| &publish.messages) {
             each_key(message, settings, |_, key| _ = wanted.insert(key));
             held_bytes += message.weight();
@@ -87,14 +88,16 @@ impl Late {
 
     /// The search has found the next offset to read.
     pub(super) fn found(&mut self, offset: u64) {
-        (self.unread.start, self.is_reading) = (self.unread.start.max(offset), false);
+        self.unread.start = self.unread.start.max(offset);
+        self.is_reading = false;
     }
 
     /// Removes the superseded records from batches. Returns the positions of the messages that have no other records.
     fn supersede(&self, messages: &mut [(u64, Message)], settings: &Settings) -> BTreeSet<usize> {
         let mut unwanted = BTreeSet::new();
         for (position, (_, message)) in messages.iter_mut().enumerate() {
-            let (mut removed, mut has_others) = (Vec::new(), false);
+            let mut removed = Vec::new();
+            let mut has_others = false;
             let read = settings.codec.visit_keys(message, &mut |nth, key, _| match key
                 .is_some_and(|key| self.written.contains(&hash(key.iter())))
             {
@@ -141,7 +144,8 @@ impl Stream {
                 self.restore(publish, unwanted, log);
                 late.expires = log.clock.now.plus_micros(LINGER);
             }
-            (late.held_bytes, late.covered) = (0, 0);
+            late.held_bytes = 0;
+            late.covered = 0;
             if uncovered.is_empty() {
                 self.late = (!late.is_partial && log.clock.now < late.expires).then_some(late);
                 return;

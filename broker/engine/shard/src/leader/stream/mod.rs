@@ -101,8 +101,10 @@ fn first(queue_state: &QueueState) -> u64 {
 
 /// The committed extent of a stream.
 pub(crate) fn bounds(state: &QueueState) -> Bounds {
-    let (first, noted) = (Offset(first(state)), state.notes().and_then(|notes| notes.max_timestamp()));
-    let (stable, end) = (state.stable_offset().max(first), state.next_offset());
+    let first = Offset(first(state));
+    let noted = state.notes().and_then(|notes| notes.max_timestamp());
+    let stable = state.stable_offset().max(first);
+    let end = state.next_offset();
     Bounds { first, stable, end, max_timestamp: noted.unwrap_or(state.time()) }
 }
 
@@ -285,8 +287,8 @@ impl Stream {
                 self.pending_counts.push((from, request, replica.next_offset()));
             }
             ToLeader::Count { request } => {
-                let (ready, consumers) =
-                    (replica.queue_state().live().len(), (readers.len() + self.subscribers.len()) as u32);
+                let ready = replica.queue_state().live().len();
+                let consumers = (readers.len() + self.subscribers.len()) as u32;
                 self.common.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers });
             }
             // Streams ignore the conditions `if-unused` and `if-empty`.
@@ -323,7 +325,8 @@ impl Stream {
         if filter.is_some() || spec.selector.is_some() {
             self.filters.insert(spec.key, (filter, spec.selector.clone()));
         }
-        let (first, end) = (first(replica.queue_state()), readers.end());
+        let first = first(replica.queue_state());
+        let end = readers.end();
         let next = match from {
             ReadFrom::First => Ok(first),
             ReadFrom::Last if first < end => Err(Target::Last(Last::batch(end))),
@@ -389,7 +392,8 @@ impl Stream {
         for (from, message) in std::mem::take(&mut self.common.waiting) {
             self.take(from, message, log);
         }
-        let (end, ready) = (log.queue_state().next_offset(), log.queue_state().live().len());
+        let end = log.queue_state().next_offset();
+        let ready = log.queue_state().live().len();
         for (from, request, _) in self.pending_counts.extract_if(.., |(.., awaited)| *awaited <= end) {
             self.common.outboxes.to(from).answers.push(ToEntry::Counted { request, ready, consumers: 0 });
         }

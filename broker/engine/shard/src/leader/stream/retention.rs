@@ -58,7 +58,8 @@ impl Expiry {
             self.mature = end;
         }
         if bounds.max_timestamp < oldest {
-            (self.expired, self.survivor) = (bounds.end.0, None);
+            self.expired = bounds.end.0;
+            self.survivor = None;
         }
         self.expired.min(self.mature)
     }
@@ -85,11 +86,13 @@ impl Expiry {
     pub(super) fn found(&mut self, offset: u64, timestamp: Option<u64>) {
         self.is_searching = false;
         if let Some(first) = self.probed_from.take() {
-            (self.expired, self.survivor) = (self.expired.max(first), timestamp);
+            self.expired = self.expired.max(first);
+            self.survivor = timestamp;
             // The search for an unexpired message may follow without a pause.
             self.searched_at = self.searched_at.filter(|_| timestamp.is_none());
         } else if offset >= self.expired {
-            (self.expired, self.survivor) = (offset, timestamp);
+            self.expired = offset;
+            self.survivor = timestamp;
         }
     }
 
@@ -129,7 +132,8 @@ impl MessagesEnd {
 impl Stream {
     /// The parts of the log from `from` on that begin with a committed message.
     fn spans<'a>(&self, replica: &'a Replica, from: u64, wall: u64) -> impl Iterator<Item = Span> + use<'a> {
-        let (end, uncounted) = (replica.queue_state().next_offset(), self.messages_end.bytes_after(replica));
+        let end = replica.queue_state().next_offset();
+        let uncounted = self.messages_end.bytes_after(replica);
         let parts = replica.dated_parts(Offset(from), wall).take_while(move |(first, ..)| *first < end);
         parts.map(move |(first, bytes, time)| Span { first: first.0, bytes: bytes.saturating_sub(uncounted), time })
     }
@@ -170,8 +174,10 @@ impl Stream {
             return;
         }
         self.retention_checked_at = Some(cluster.now);
-        (self.grown, self.growth) = (false, 0);
-        let (from, end) = (first(log.queue_state()), log.queue_state().next_offset());
+        self.grown = false;
+        self.growth = 0;
+        let from = first(log.queue_state());
+        let end = log.queue_state().next_offset();
         if let RetentionMode::History(length) = self.rules.stream().retention {
             let excess = from.max(self.kept_from)..end.0.saturating_sub(length);
             if !excess.is_empty() {
@@ -202,7 +208,8 @@ impl Stream {
         let spans = self.spans(replica, bounds.first.0, cluster.wall);
         let by_size = retention.max_bytes.map_or(0, |limit| keep_at_least(limit, spans, bounds.end.0));
         let by_age = retention.max_age.map_or(0, |max_age| {
-            let (expiry, oldest) = (self.expiry.get_or_insert_default(), cluster.wall.saturating_sub(max_age));
+            let expiry = self.expiry.get_or_insert_default();
+            let oldest = cluster.wall.saturating_sub(max_age);
             let expired = expiry.advance(cluster.now, max_age, oldest, bounds);
             if let Some(timestamp) = expiry.begins_search(cluster.now, max_age, oldest, bounds.first.0) {
                 let bytes = cluster.settings.read_bytes;

@@ -216,7 +216,8 @@ impl Searches {
             }
             return None;
         }
-        let (page, bounds) = (Page::of(entries, replica.commit()), bounds(replica.queue_state()));
+        let page = Page::of(entries, replica.commit());
+        let bounds = bounds(replica.queue_state());
         let then = page.as_ref().map_or(first, |page| page.then);
         let at_end = (then > replica.commit()).then_some(bounds.end.0);
         for mut search in searches {

@@ -22,7 +22,8 @@ impl Stream {
         let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
         let mut allowance = Allowance::new(settings.scan_steps);
         while let Some(turn) = readers.turn() {
-            let (from, limit) = (turn.next.max(first(state)), readers.end());
+            let from = turn.next.max(first(state));
+            let limit = readers.end();
             if from >= limit {
                 readers.sent(&turn.key, std::iter::empty(), from, false);
                 continue;
@@ -35,7 +36,10 @@ impl Stream {
             };
             let (values, selector) =
                 self.filters.get(&turn.key).map_or((None, None), |it| (it.0.as_deref(), it.1.as_ref()));
-            let (mut messages, mut bytes, mut next, mut is_postponed) = (Vec::new(), 0, end.min(limit), false);
+            let mut messages = Vec::new();
+            let mut bytes = 0;
+            let mut next = end.min(limit);
+            let mut is_postponed = false;
             allowance.begin_run();
             for stored in page.iter().take_while(|stored| stored.offset.0 < limit) {
                 is_postponed = selector.is_some() && allowance.is_spent();
@@ -67,7 +71,9 @@ impl Stream {
 
     pub(super) fn serve_fetches(&mut self, replica: &Replica, burst: Burst<'_>, budget: &Budget, cluster: &Cluster) {
         let is_trimmed = self.is_trimmed();
-        let (pages, searches, settings) = (&mut self.pages, &mut self.searches, &cluster.settings);
+        let pages = &mut self.pages;
+        let searches = &mut self.searches;
+        let settings = &cluster.settings;
         let may_read_ahead = budget.cached < settings.shard_cache / 2;
         let mut source =
             Source { replica, pages, searches, settings, burst, may_read_ahead, is_trimmed, wall: cluster.wall };

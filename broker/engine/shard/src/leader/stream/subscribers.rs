@@ -87,7 +87,8 @@ impl Subscribers {
         group.partition = subscriber.partition;
         if claim.activated > 0 && claim.activated >= group.activated {
             self.standings.extend(group.active.replace(member).map(|outdated| standing(outdated, 0)));
-            (group.activated, group.is_stepping_down) = (claim.activated, false);
+            group.activated = claim.activated;
+            group.is_stepping_down = false;
         } else {
             self.standings.push(standing(member, 0));
         }
@@ -142,7 +143,9 @@ impl Subscribers {
             match group.active {
                 None => {
                     self.counter += 1;
-                    (group.active, group.activated, group.is_stepping_down) = (Some(wanted), self.counter, false);
+                    group.active = Some(wanted);
+                    group.activated = self.counter;
+                    group.is_stepping_down = false;
                     self.standings.push(standing(wanted, self.counter));
                 }
                 Some(active) if active != wanted && !group.is_stepping_down => {
@@ -183,7 +186,8 @@ mod tests {
 
     impl World {
         fn new(partition: u32) -> Self {
-            let (epoch, members) = (Epoch(1), Default::default());
+            let epoch = Epoch(1);
+            let members = Default::default();
             Self { leader: Subscribers::new(epoch), epoch, partition, now: Moment(0), members }
         }
 

@@ -294,7 +294,9 @@ fn store_as(name: &str, (user, role): (&str, Role), expected: Expected, offset: 
 
 #[test]
 fn a_reader_can_neither_change_nor_preset_the_position_of_a_group() {
-    let (reader, group, operator) = (("eve", Role::Reader), ("bob", Role::Group), ("root", Role::Permitted));
+    let reader = ("eve", Role::Reader);
+    let group = ("bob", Role::Group);
+    let operator = ("root", Role::Permitted);
     let mut client = Client::with_authors(None);
     assert_eq!(client.ask(store_as("g", reader, Expected::Any, Some(999))), NamedAnswer::Stored);
     assert_eq!(client.ask(NamedRequest::GroupPosition("g".into())), NamedAnswer::Positions(Vec::new()));

@@ -98,7 +98,8 @@ fn withdrawn_deliveries_free_their_place_in_the_window() {
     let first = node.get(1);
     node.request([Local::Settle(vec![first], SettleReason::Acked)]);
     node.sync();
-    let (mut effects, clock) = (Effects::default(), node.clock());
+    let mut effects = Effects::default();
+    let clock = node.clock();
     let consume = Local::Consume { spec: Box::new(ConsumerSpec::new(key(2))), cancel_on_failover: false };
     node.shard.turn(clock, [Input::Local(QUEUE, consume)], &mut effects);
     let is_delivery = |reply: &ToChannel| matches!(reply, ToChannel::Deliver { .. });
@@ -114,7 +115,8 @@ fn a_withdrawn_delivery_is_neither_overtaken_nor_counted() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b"]);
     node.get(1);
-    let (mut effects, clock) = (Effects::default(), node.clock());
+    let mut effects = Effects::default();
+    let clock = node.clock();
     node.shard.turn(
         clock,
         [Input::Local(QUEUE, Local::Consume { spec: Box::new(ConsumerSpec::new(key(2))), cancel_on_failover: false })],
@@ -136,7 +138,8 @@ fn a_withdrawn_get_is_neither_overtaken_nor_counted() {
     let mut node = Node::new();
     node.publish(&[b"a", b"b", b"c"]);
     node.get(1);
-    let (mut effects, clock) = (Effects::default(), node.clock());
+    let mut effects = Effects::default();
+    let clock = node.clock();
     node.shard.turn(clock, [Input::Local(QUEUE, Local::Get(key(2)))], &mut effects);
     node.shard.lease_lost(node.now, &mut effects);
     let mut replies = node.turn([Input::Lease(node.now.plus_micros(3_600_000_000)), Input::Tick]);
@@ -176,7 +179,8 @@ fn a_query_waits_only_for_earlier_returns() {
     settings.replica.gather_bytes = 0;
     let mut node = Node::with(settings);
     node.publish(&[b"a", b"b", b"c"]);
-    let (a, b) = (node.get(1), node.get(2));
+    let a = node.get(1);
+    let b = node.get(2);
     assert_eq!(node.request([Local::Return(vec![a]), count(3)]), []);
     let first = node.ticket;
     assert_eq!(node.request([Local::Return(vec![b])]), []);
@@ -187,7 +191,8 @@ fn a_query_waits_only_for_earlier_returns() {
 #[test]
 fn a_query_waits_for_publishes_in_an_unsealed_entry() {
     let mut node = Node::new();
-    let (first, second) = (node.publishing(&[b"a"]), node.publishing(&[b"b"]));
+    let first = node.publishing(&[b"a"]);
+    let second = node.publishing(&[b"b"]);
     node.request([first]);
     let ticket = node.ticket;
     assert_eq!(node.request([second, count(3)]), []);
@@ -200,7 +205,8 @@ fn a_query_waits_for_publishes_in_an_unsealed_entry() {
 #[test]
 fn an_entry_is_sealed_after_the_gather_delay_without_further_input() {
     let mut node = Node::new();
-    let (first, second) = (node.publishing(&[b"a"]), node.publishing(&[b"b"]));
+    let first = node.publishing(&[b"a"]);
+    let second = node.publishing(&[b"b"]);
     node.request([first]);
     let ticket = node.ticket;
     node.turn([Input::Local(QUEUE, second), Input::Persisted(ticket)]);

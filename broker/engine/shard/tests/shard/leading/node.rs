@@ -78,7 +78,8 @@ impl Node {
     /// Syncs all writes and answers all reads until the shard is idle. Returns the replies to clients.
     pub(super) fn sync(&mut self) -> Vec<ToChannel> {
         let mut replies = Vec::new();
-        let (mut synced, mut rounds) = (0, 0);
+        let mut synced = 0;
+        let mut rounds = 0;
         while synced < self.ticket || !self.reads.is_empty() {
             synced = self.ticket;
             rounds += 1;
@@ -109,7 +110,8 @@ impl Node {
     }
 
     pub(super) fn consume(&mut self, number: u64) -> Vec<ToChannel> {
-        let (key, tag) = (key(number), Bytes::new());
+        let key = key(number);
+        let tag = Bytes::new();
         let spec = ConsumerSpec { tag, ..ConsumerSpec::new(key) };
         self.request([Local::Consume { spec: Box::new(spec), cancel_on_failover: false }])
     }

@@ -15,7 +15,8 @@ const RETENTION: u64 = 5_000_000;
 fn elsewhere(epoch: u64, leader: Option<Process>, is_listed: bool) -> Input {
     let Input::Queue(mut info) = entry(epoch, epoch) else { unreachable!() };
     let assignment = Arc::make_mut(&mut info.assignment);
-    (assignment.leader, assignment.isr) = (leader, [PEER.member()].into());
+    assignment.leader = leader;
+    assignment.isr = [PEER.member()].into();
     assignment.replicas = [PEER.node].into_iter().chain(is_listed.then_some(ME.node)).collect();
     Input::Queue(info)
 }

@@ -16,11 +16,13 @@ const CACHE: usize = 256 << 10;
 /// A leader with a backlog that it has not cached.
 fn backlog(rules: Rules, count: usize, mut properties: impl FnMut(&mut StdRng) -> Bytes) -> Node {
     let settings = Settings { queue_cache: CACHE, read_bytes: 32 << 10, ..crate::settings() };
-    let (mut node, random) = (Node::with_settings(rules, settings), &mut StdRng::seed_from_u64(1));
+    let mut node = Node::with_settings(rules, settings);
+    let random = &mut StdRng::seed_from_u64(1);
     for _ in 0..count.div_ceil(PER_ENTRY) {
         let message = |_| {
             node.published += 1;
-            let (properties, body) = (properties(random), Bytes::from_static(&[0; BODY]));
+            let properties = properties(random);
+            let body = Bytes::from_static(&[0; BODY]);
             (node.published, Message { properties, body, ..Message::default() })
         };
         let messages = (0..PER_ENTRY).map(message).collect();
@@ -51,7 +53,8 @@ impl Node {
 
     /// Consumes and acknowledges all messages, and returns them.
     fn drain(&mut self) -> Vec<Offset> {
-        let (key, mut all) = (self.key(), Vec::new());
+        let key = self.key();
+        let mut all = Vec::new();
         let spec = ConsumerSpec { prefetch: 50, ..ConsumerSpec::new(key) };
         let mut replies = self.request(Local::Consume { spec: Box::new(spec), cancel_on_failover: false });
         while all.len() < MESSAGES {
@@ -159,7 +162,8 @@ fn messages_that_a_stuck_consumer_returns_are_read_in_batches() {
 #[test]
 fn expiry_is_spread_over_turns_and_no_expired_message_is_delivered_meanwhile() {
     let mut node = backlog(Rules::default(), 2 * MAX_DUE + 1, |_| expiring("5000"));
-    let (before, key) = (node.live(), node.key());
+    let before = node.live();
+    let key = node.key();
     node.now = node.now.plus_micros(5_000_000);
     node.turn([Input::Local(
         QUEUE,
@@ -215,7 +219,8 @@ fn a_backlog_whose_state_is_on_disk_behaves_the_same() {
             MESSAGES,
             everything,
         );
-        let (spilled, mut delivered) = (spilled_bytes(), Vec::new());
+        let spilled = spilled_bytes();
+        let mut delivered = Vec::new();
         while let Some((offset, ..)) = node.get() {
             node.request(Local::Settle(vec![offset], SettleReason::Acked));
             node.pass(2);

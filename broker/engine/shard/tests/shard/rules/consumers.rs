@@ -59,7 +59,9 @@ fn served(node: &mut Node) -> Vec<u64> {
 #[test]
 fn an_idle_active_consumer_stays_active_under_every_new_leader() {
     let mut node = Node::new(Rules { single_active: true, ..Rules::default() });
-    let (first, second, preferred) = (node.consume(), node.consume(), node.consume_with(|spec| spec.priority = 5));
+    let first = node.consume();
+    let second = node.consume();
+    let preferred = node.consume_with(|spec| spec.priority = 5);
     for next in [first, preferred, second] {
         node.elect();
         node.pass(3_000);

@@ -74,7 +74,8 @@ fn a_changed_limit_applies_to_restored_messages() {
 #[test]
 fn a_restored_dead_letter_is_transferred_or_else_delivered() {
     let rejected = [("a", MessageState { leaving: Some(0), ..MessageState::default() })];
-    let (mut with_exchange, mut without) = (Node::dead_lettering(rules()), Node::new(rules()));
+    let mut with_exchange = Node::dead_lettering(rules());
+    let mut without = Node::new(rules());
     with_exchange.restore(&rejected);
     without.restore(&rejected);
     assert_eq!((with_exchange.moved(), with_exchange.live()), (moves(Reason::Rejected, &["a"]), 0));

@@ -20,7 +20,8 @@ fn deliver_annotated(request: impl FnOnce(ConsumerSpec) -> Local) -> (bool, Opti
     let (offset, _) = node.get().unwrap();
     node.request(Local::Annotate(offset, vec![("x-opt-reason".into(), Bytes::from_static(b"\xa1\x04busy"))]));
     node.request(Local::Return(vec![offset]));
-    let (before, key) = (counters(&mut node), node.key());
+    let before = counters(&mut node);
+    let key = node.key();
     let message = node.request(request(ConsumerSpec::new(key))).into_iter().find_map(|reply| match reply {
         ToChannel::Deliver { message, .. } | ToChannel::Got { found: Some((_, _, message, _)), .. } => Some(message),
         ToChannel::Read { mut messages, .. } => messages.pop().map(|(_, message)| message),

@@ -74,7 +74,8 @@ fn an_expiration_counts_on_a_plain_queue_too() {
 fn an_unacknowledged_message_expires_when_it_is_returned() {
     let mut node = Node::dead_lettering(Rules { message_ttl: Some(100), ..Rules::default() });
     node.publish_all(&["kept", "returned"]);
-    let (kept, returned) = (node.get().unwrap().0, node.get().unwrap().0);
+    let kept = node.get().unwrap().0;
+    let returned = node.get().unwrap().0;
     node.pass(500);
     assert_eq!(node.moved(), []);
     node.request(Local::Settle(vec![kept], SettleReason::Acked));
@@ -186,7 +187,8 @@ fn discarded_messages_are_counted_by_reason() {
     let die = |node: &mut Node| {
         node.publish_all(&["too many", "too many", "rejected", "returned"]);
         (0..4).for_each(|_| drop(node.publish("twin", &keyed("1"))));
-        let (rejected, returned) = (node.get().unwrap().0, node.get().unwrap().0);
+        let rejected = node.get().unwrap().0;
+        let returned = node.get().unwrap().0;
         node.request(Local::Settle(vec![rejected], SettleReason::Rejected));
         node.request(Local::Return(vec![returned]));
         node.publish("expired", &expiring("10"));

@@ -350,7 +350,8 @@ fn moves(reason: Reason, bodies: &[&str]) -> Vec<(Reason, String)> {
 }
 
 fn refused(replies: &[ToChannel]) -> bool {
-    let (mut refused, mut confirmed) = (false, false);
+    let mut refused = false;
+    let mut confirmed = false;
     for event in replies {
         refused |= matches!(event, ToChannel::Refused(..));
         confirmed |= matches!(event, ToChannel::Confirmed(..));

@@ -102,7 +102,8 @@ fn messages_are_examined_and_dead_lettered_from_the_bucket_after_a_change_of_pol
     let mut node = Node::dead_lettering(offloading());
     node.publish_all(&["a", "b"]);
     node.offload();
-    (node.rules.archive, node.rules.message_ttl) = (None, Some(1));
+    node.rules.archive = None;
+    node.rules.message_ttl = Some(1);
     node.elect();
     while !node.bucket_reads.is_empty() {
         node.fail_bucket_reads(&[]);

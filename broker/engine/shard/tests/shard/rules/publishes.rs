@@ -35,7 +35,8 @@ fn a_limit_that_refuses_publishes_removes_no_message() {
             assert_eq!(node.ready(), 4, "after a return");
             node.elect();
             assert_eq!(node.ready(), 4, "after a failover");
-            (node.rules.max_length, node.rules.max_bytes) = (Some(1), Some(1));
+            node.rules.max_length = Some(1);
+            node.rules.max_bytes = Some(1);
             node.catalog();
             assert_eq!((node.ready(), node.moved()), (4, vec![]), "after the limit is lowered");
             assert!(refused(&node.publish("e", &plain())));
@@ -155,7 +156,8 @@ fn a_watched_message_is_settled_after_its_notification() {
     node.mover = false;
     node.publish("a", &watched(None));
     node.publish_all(&["b"]);
-    let (a, b) = (node.get().unwrap().0, node.get().unwrap().0);
+    let a = node.get().unwrap().0;
+    let b = node.get().unwrap().0;
     node.request(Local::Settle(vec![a, b], SettleReason::Acked));
     assert_eq!((node.moved(), node.live()), (moves(Reason::Acknowledged, &["a"]), 1));
     // There is another leader, to which the client side repeats the acknowledgement.

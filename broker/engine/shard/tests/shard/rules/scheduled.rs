@@ -27,7 +27,8 @@ impl Node {
             self.published += 1;
             let message_id = (!id.is_empty()).then(|| (*id).to_owned().into());
             let properties = PropertiesBuilder { message_id, headers: Some(headers.clone()), ..Default::default() };
-            let (exchange, body) = ("later".into(), (*body).to_owned().into());
+            let exchange = "later".into();
+            let body = (*body).to_owned().into();
             (self.published, Message { exchange, body, properties: properties.encode(), ..Message::default() })
         });
         let messages = messages.collect();
@@ -181,7 +182,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (id, delay) = (|| 0u8..4, || 1u16..2_000);
+    let id = || 0u8..4;
+    let delay = || 1u16..2_000;
     prop_oneof![
         4 => (id(), delay()).prop_map(|(id, delay)| Step::Publish(id, delay)),
         2 => id().prop_map(Step::Cancel),

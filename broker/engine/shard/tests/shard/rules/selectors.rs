@@ -85,7 +85,8 @@ fn a_selector_examines_each_message_of_a_long_queue_once() {
     assert!(node.log_reads as u64 <= 3 * ENTRIES, "{} reads", node.log_reads);
 
     node.select("n % 250 = 249", |_| {});
-    let (evaluations, reads) = (EVALUATIONS.get(), node.log_reads);
+    let evaluations = EVALUATIONS.get();
+    let reads = node.log_reads;
     assert_eq!(offsets(&node.send_numbers(LENGTH..LENGTH + 250)), [LENGTH + 249]);
     assert_eq!((EVALUATIONS.get() - evaluations, node.log_reads), (250, reads), "new messages need no reads");
     assert_eq!(node.ready(), LENGTH + 250 - 41);
@@ -134,8 +135,10 @@ fn a_selector_that_lags_delays_the_length_limit_only_briefly() {
 #[test]
 fn matching_consumers_take_turns_with_the_others() {
     let mut node = Node::new(Rules::default());
-    let ((even, _), all) = (node.select("n % 2 = 0", |_| {}), node.consume());
-    let (even, all) = (even.number, all.number);
+    let (even, _) = node.select("n % 2 = 0", |_| {});
+    let all = node.consume();
+    let even = even.number;
+    let all = all.number;
     let replies: Vec<_> = [0, 2, 4, 5, 7, 8].into_iter().flat_map(|n| node.send_numbers(n..n + 1)).collect();
     assert_eq!(received(&replies), [(even, 0), (all, 1), (even, 2), (all, 3), (all, 4), (even, 5)]);
     let (preferred, _) = node.select("n > 0", |spec| spec.priority = 1);
@@ -158,7 +161,8 @@ fn a_selective_consumer_drains_and_reports_its_own_backlog() {
 fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
     for seed in 0..20 {
         let mut random = StdRng::seed_from_u64(seed);
-        let (has_groups, moves_back) = (seed % 2 == 0, seed % 4 > 1);
+        let has_groups = seed % 2 == 0;
+        let moves_back = seed % 4 > 1;
         let groups = has_groups.then_some(GroupKey::Id.into());
         let max_returns_in_place = moves_back.then_some(0);
         let mut node = Node::new(Rules {
@@ -170,7 +174,9 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
         });
         let divisors = [2, 3, 3, 5];
         let keys = divisors.map(|divisor| node.select(&format!("n % {divisor} = 0"), |spec| spec.prefetch = 1).0);
-        let (mut priorities, mut live, mut held) = (Vec::new(), BTreeSet::new(), [None; 4]);
+        let mut priorities = Vec::new();
+        let mut live = BTreeSet::new();
+        let mut held = [None; 4];
         for _ in 0..150 {
             let nth = random.random_range(0..keys.len());
             let replies = match (random.random_range(0..20), held[nth].take()) {
@@ -179,7 +185,8 @@ fn selectors_respect_priorities_and_groups_across_requeues_and_elections() {
                 (9, Some(offset)) => node.request(Local::Release(vec![Offset(offset)])),
                 (action, kept) => {
                     held[nth] = kept;
-                    let (n, priority) = (priorities.len() as u64, random.random_range(0..3));
+                    let n = priorities.len() as u64;
+                    let priority = random.random_range(0..3);
                     if action == 10 {
                         node.elect();
                         std::mem::take(&mut node.replies)
@@ -219,7 +226,8 @@ fn a_browser_takes_nothing_and_continues_under_the_next_leader() {
     node.get();
     let (key, replies) = node.select("n % 1000 = 0", |spec| {
         spec.reading = Some(Reading { from: ReadFrom::First, unacked: 0, filter: None, subscriber: None });
-        (spec.no_ack, spec.flow) = (true, Some(Flow { number: 0, credit: 2, drain: false }));
+        spec.no_ack = true;
+        spec.flow = Some(Flow { number: 0, credit: 2, drain: false });
     });
     assert_eq!(offsets(&replies), [1_000, 2_000]);
     node.request(Local::Written(key, 2));

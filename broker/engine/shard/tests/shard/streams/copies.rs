@@ -12,7 +12,8 @@ use super::*;
 impl Node {
     /// Restores messages, given with their original offsets and times, in a new session.
     fn restore(&mut self, messages: impl IntoIterator<Item = (u64, u64, Message)>, is_late: bool) {
-        let (queue, mut next) = (RemoteQueue { cluster: 8, name: 9, queue: 3 }, 1);
+        let queue = RemoteQueue { cluster: 8, name: 9, queue: 3 };
+        let mut next = 1;
         let messages = messages.into_iter().map(|(offset, time, message)| {
             let mut envelope = message.envelope.decode().unwrap_or_default();
             envelope.annotations.is_late = is_late;

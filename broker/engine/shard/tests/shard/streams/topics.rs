@@ -22,7 +22,8 @@ impl Node {
         let envelope = Envelope { max_timestamp: Some(timestamp), ..Envelope::default() }.encode();
         let message = Message { envelope, body: body(self.published), ..Message::default() };
         self.published += 1;
-        let (session, messages) = (Session::new(ME, 1, 1, 0), vec![(self.published, message)]);
+        let session = Session::new(ME, 1, 1, 0);
+        let messages = vec![(self.published, message)];
         self.turns(vec![Input::Local(QUEUE, Local::Publish { session, messages })]);
     }
 
@@ -133,8 +134,8 @@ fn the_size_limit_keeps_at_least_that_many_bytes() {
 #[test]
 fn the_maximum_lag_and_the_dirty_ratio_start_a_pass_early() {
     let plain = KeyCompaction::default();
-    let (by_lag, by_ratio) =
-        (KeyCompaction { max_lag: Some(2_000), ..plain }, KeyCompaction { dirty_per_mille: Some(1), ..plain });
+    let by_lag = KeyCompaction { max_lag: Some(2_000), ..plain };
+    let by_ratio = KeyCompaction { dirty_per_mille: Some(1), ..plain };
     for (compaction, is_early) in [(plain, false), (by_lag, true), (by_ratio, true)] {
         let rules = Rules {
             kind: Kind::Stream(StreamRules { compaction: Some(compaction), ..StreamRules::default() }),
@@ -186,7 +187,8 @@ proptest! {
         }
         node.wait(14 * SECOND);
         for _ in 0..30 {
-            let (start, now) = (node.start(), node.wall());
+            let start = node.start();
+            let now = node.wall();
             prop_assert!((first_young(&timestamps, now - 3_000)..=first_young(&timestamps, now)).contains(&start));
             node.wait(SECOND);
         }

@@ -57,7 +57,8 @@ impl Session {
     pub(super) fn on_channel_frame(&mut self, number: u16, payload: Payload) -> Result<(), Fault> {
         match (self.channels.get_mut(&number), payload) {
             (Some(Slot::Open(channel)), payload) => {
-                let (ctx, out) = (&mut self.connection.context, &mut self.wire.out);
+                let ctx = &mut self.connection.context;
+                let out = &mut self.wire.out;
                 let result =
                     accounted(&mut self.deferred_bytes, channel, |channel| channel.on_frame(ctx, out, payload));
                 if result.is_err() || channel.is_closed() {
@@ -103,7 +104,8 @@ impl Session {
             _ => return Err(Fault::unexpected_frame("expected method frame, got non method frame instead")),
         }
         let ctx = &mut self.connection.context;
-        let (count, max) = (self.channels.len(), ctx.info().tuning.channel_max);
+        let count = self.channels.len();
+        let max = ctx.info().tuning.channel_max;
         if count >= usize::from(max) {
             return Err(Fault::not_allowed(format_args!(
                 "number of channels opened ({count}) has reached the negotiated channel_max ({max})"
@@ -172,7 +174,8 @@ impl Session {
         if_open: impl FnOnce(&mut Channel, &mut Context, &mut Output, T) -> Result<(), Fault>,
         if_closing: impl FnOnce(&mut ClosingChannel, &mut Context, T),
     ) -> Result<(), Fault> {
-        let (ctx, out) = (&mut self.connection.context, &mut self.wire.out);
+        let ctx = &mut self.connection.context;
+        let out = &mut self.wire.out;
         match self.channels.get_mut(&number) {
             Some(Slot::Open(channel)) => {
                 let result = accounted(&mut self.deferred_bytes, channel, |channel| if_open(channel, ctx, out, input));
@@ -199,7 +202,8 @@ impl Session {
             _ => {}
         }
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return Ok(()) };
-        let (ctx, is_requested) = (&mut self.connection.context, fault.is_none());
+        let ctx = &mut self.connection.context;
+        let is_requested = fault.is_none();
         if is_requested {
             channel.send_confirms(ctx, &mut self.wire.out);
         }

@@ -28,7 +28,8 @@ impl Session {
     pub(super) async fn close(self, driver: Driver, end: End) {
         let Self { mut wire, connection, channels, .. } = self;
         let timeout = connection.context.settings().close_timeout;
-        let (mut open, mut closing) = (Vec::new(), Vec::new());
+        let mut open = Vec::new();
+        let mut closing = Vec::new();
         for slot in channels.into_values() {
             match slot {
                 Slot::Open(channel) => open.push(channel.inner),

@@ -81,7 +81,9 @@ async fn topic_permissions_apply_immediately() {
     assert!(matches!(client.method().await, (1, Method::BasicReturn(_))));
     client.content().await;
     let permissions = TopicPermissions::new("poor", "/", r"^{username}\.", r"^{vhost}").unwrap();
-    let (user, vhost, exchange) = ("poor".into(), "/".into(), "amq.topic".into());
+    let user = "poor".into();
+    let vhost = "/".into();
+    let exchange = "amq.topic".into();
     node.broker.agree(Command::SetTopicPermissions { user, vhost, exchange, permissions });
     client.publish(1, publish("x.y"), &none, b"").await;
     refused(&mut client, "topic 'x.y' in exchange 'amq.topic'").await;

@@ -217,7 +217,8 @@ async fn a_consumer_timeout_comes_from_the_consumer_then_the_queue_and_its_polic
         ("capped.b", 4, None, 4),
         ("capped.c", 0, None, 6),
     ] {
-        let (mut client, queue) = (node.channel().await, short(name));
+        let mut client = node.channel().await;
+        let queue = short(name);
         let declare =
             queue::Declare { queue: queue.clone(), arguments: arguments(Some(of_queue)), ..Default::default() };
         client.send(1, declare).await;

@@ -80,7 +80,8 @@ async fn a_users_channels_are_counted_over_all_its_connections() {
 #[tokio::test]
 async fn connections_of_a_deleted_user_are_closed() {
     let node = Node::new();
-    let (mine, mut others): (Client, Client) = (node.channel().await, node.connect().await);
+    let mine: Client = node.channel().await;
+    let mut others: Client = node.connect().await;
     node.registry.close(|_, _| None);
     others.open_channel(1).await;
     node.registry.close(|_, access| (access.user == "guest").then(|| "user 'guest' is deleted".to_owned()));

@@ -43,7 +43,8 @@ impl Client {
 #[tokio::test]
 async fn a_reply_reaches_its_requester_while_the_channel_is_open() {
     let node = Node::new();
-    let (mut requester, mut replier) = (node.channel().await, node.channel().await);
+    let mut requester = node.channel().await;
+    let mut replier = node.channel().await;
     requester.declare(1, "rpc").await;
     requester.consume(PSEUDO, "r", true).await;
     let address = replier.address_of(&mut requester).await;

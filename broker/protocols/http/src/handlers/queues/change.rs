@@ -56,7 +56,8 @@ pub(crate) async fn declare(user: User, api: Api, Path((vhost, name)): Named, by
 
 /// Declares a queue as the user, and returns whether it is new.
 pub(crate) async fn make(api: &Api, user: &User, vhost: &str, name: &str, body: &Body) -> ApiResult<bool> {
-    let (access, owner) = (user.access(vhost), User::owner(api));
+    let access = user.access(vhost);
+    let owner = User::owner(api);
     let declare = DeclareQueue {
         vhost: vhost.to_owned(),
         name: queue_name(name),
@@ -85,7 +86,8 @@ fn check_exists(api: &Api, vhost: &str, name: &str) -> ApiResult<()> {
 pub(crate) async fn delete(user: User, api: Api, Path((vhost, name)): Named, uri: Uri) -> ApiResult<StatusCode> {
     check_exists(&api, &vhost, &name)?;
     let query = Query::parse(uri.query());
-    let (if_unused, if_empty) = (query.flag("if-unused"), query.flag("if-empty"));
+    let if_unused = query.flag("if-unused");
+    let if_empty = query.flag("if-empty");
     messages::channel(&api, &user, &vhost)
         .delete_queue(Delete { name, if_unused, if_empty, count_messages: false })
         .await?;

@@ -46,7 +46,8 @@ pub(crate) async fn browse(user: User, api: Api, Path((vhost, queue)): Named, ur
         Ok(given) => Ok(given.map_or(default, |given| usize::try_from(given).unwrap_or(usize::MAX))),
         Err(()) => Err(ApiError::bad_request(format!("not_integer: `{name}`"))),
     };
-    let (count, truncate) = (number("count", 20)?, number("truncate", 50_000)?);
+    let count = number("count", 20)?;
+    let truncate = number("truncate", 50_000)?;
     if !(1..=MAX_MESSAGES).contains(&count) {
         return Err(ApiError::bad_request(format!("`count` must be between 1 and {MAX_MESSAGES}")));
     }
@@ -129,7 +130,8 @@ async fn remove(
     if !api.cluster.catalog().supports(Capability::Pauses) {
         return Err(ApiError::bad_request("removing chosen messages requires all nodes to run this version of Warren"));
     }
-    let (mut result, mut chosen) = (MessagesRemoved::default(), BTreeMap::<_, Vec<u64>>::new());
+    let mut result = MessagesRemoved::default();
+    let mut chosen = BTreeMap::<_, Vec<u64>>::new();
     for id in ids {
         let place = parse_message_id(partitions[0], &id);
         match place.and_then(|(partition, offset)| Some((*partitions.get(usize::from(partition))?, offset))) {

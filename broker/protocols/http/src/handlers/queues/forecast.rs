@@ -19,7 +19,8 @@ pub(super) fn duration(seconds: f64) -> String {
 }
 
 pub(super) fn of(diagnosis: &Diagnosis, row: &QueueRow, limits: &Limits) -> Option<Forecast> {
-    let (messages, growth) = ((row.ready + row.unacked) as f64, diagnosis.publish_rate - diagnosis.removal_rate);
+    let messages = (row.ready + row.unacked) as f64;
+    let growth = diagnosis.publish_rate - diagnosis.removal_rate;
     let has_forecast = |cause: &Cause| !matches!(cause, Cause::Unavailable | Cause::Standby | Cause::Scheduled);
     diagnosis.cause.filter(|cause| has_forecast(cause) && messages > 0.0 && row.kind != "stream")?;
     let size = (row.bytes as f64 / messages).max(1.0);

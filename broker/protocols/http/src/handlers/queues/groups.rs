@@ -83,7 +83,8 @@ pub(crate) async fn list(
     let paths: Option<BTreeMap<NodeId, String>> =
         parts.iter().map(|(_, node)| Some(((*node)?, path.clone()))).collect();
     let paths = paths.ok_or_else(|| unavailable("it has no leader"))?;
-    let (mut all, mut answered) = (MessageGroups::default(), 0);
+    let mut all = MessageGroups::default();
+    let mut answered = 0;
     for response in api.peers.get_each(&user.authorization, paths, led_here(&api, &parts, count)).await.into_values() {
         for groups in response.map_err(|why| unavailable(&format!("its leader {why}")))? {
             all.merge(groups, count);

@@ -171,7 +171,8 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
     };
     if node == api.cluster.process().node {
         // A task of its own keeps a client that disconnects from ending a move between the copy and the removal.
-        let (api, user) = (api.clone(), user.clone());
+        let api = api.clone();
+        let user = user.clone();
         return tokio::spawn(warren_tasks::inherited(async move { run(&api, &user, order).await }))
             .await
             .map_err(|error| error.to_string())?;
@@ -190,7 +191,8 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
 /// Takes an order from another node. The response starts immediately, because the work may outlast its timeout. A
 /// task of its own keeps a broken connection from ending a move between the copy and the removal.
 pub(crate) async fn local(user: User, api: Api, body: Bytes) -> ApiResult {
-    let (order, (answer, answered)) = (parse_json::<Order>(&body)?, mpsc::channel(1));
+    let order = parse_json::<Order>(&body)?;
+    let (answer, answered) = mpsc::channel(1);
     tokio::spawn(warren_tasks::inherited(async move {
         let outcome = serde_json::to_vec(&run(&api, &user, order).await).unwrap_or_default();
         // This fails only if the other node has gone.

@@ -34,13 +34,16 @@ pub(crate) async fn resume(user: User, api: Api, Path((vhost, name)): Named) -> 
 fn plan(api: &Api, user: &User, vhost: &str, name: &str, is_paused: bool) -> ApiResult<(Vec<Command>, Vec<QueueId>)> {
     let catalog = api.cluster.catalog();
     // A topic that has grown from one partition shares its name with that partition.
-    let (named, topic) = (catalog.queue_named(vhost, name), catalog.super_stream(vhost, name));
+    let named = catalog.queue_named(vhost, name);
+    let topic = catalog.super_stream(vhost, name);
     let queues = match named {
         Ok(queue) if topic.iter().all(|(id, _)| *id != queue.0) => vec![queue],
         Err(missing) if topic.is_empty() => return Err(ApiError::missing(missing.to_string())),
         _ => topic,
     };
-    let (access, mut commands, mut partitions) = (user.access(vhost), Vec::new(), Vec::new());
+    let access = user.access(vhost);
+    let mut commands = Vec::new();
+    let mut partitions = Vec::new();
     for (id, queue) in queues {
         let permitted = access.check(&catalog, Verb::Configure, &access.queue(&queue.name));
         permitted.map_err(|error| refusal(&error.to_string()))?;

@@ -66,7 +66,8 @@ pub(crate) fn declared(
 pub(crate) fn counts(row: &QueueRow, local: &LocalQueue) -> Map<String, Value> {
     let LocalQueue { growth, stats, sole_consumer, head_timestamp, .. } = local;
     let tag = |exclusive| sole_consumer.as_ref().filter(|sole| sole.is_exclusive == exclusive).map(|sole| &sole.tag);
-    let (ready, unacked) = (row.ready, row.unacked);
+    let ready = row.ready;
+    let unacked = row.unacked;
     let messages = ready + unacked;
     // The leader knows only the bytes of all messages: the share of the ready ones is an estimate.
     let ready_bytes = if messages == 0 { 0 } else { (row.bytes as f64 * ready as f64 / messages as f64) as u64 };

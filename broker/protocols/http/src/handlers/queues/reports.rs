@@ -68,7 +68,8 @@ pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueSt
         return now.await;
     }
     let led: Vec<QueueId> = {
-        let (me, catalog) = (api.cluster.process(), api.cluster.catalog());
+        let me = api.cluster.process();
+        let catalog = api.cluster.catalog();
         let is_led = |id: &QueueId| catalog.queue(*id).is_some_and(|queue| queue.assignment.leader == Some(me));
         queues.iter().copied().filter(is_led).collect()
     };
@@ -78,7 +79,8 @@ pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueSt
 async fn led_here(api: &Api, only: Option<&[QueueId]>) -> LocalQueues {
     let mut statuses = statuses(api, only).await;
     statuses.retain(|status| status.leading);
-    let (mut led, resources) = (LocalQueues::new(), api.cluster.stats().resources);
+    let mut led = LocalQueues::new();
+    let resources = api.cluster.stats().resources;
     let disk_room = resources.disk_free.saturating_sub(resources.disk_free_limit);
     while !statuses.is_empty() {
         // Changes to the catalog wait while it is locked.

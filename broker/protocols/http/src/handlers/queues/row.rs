@@ -32,7 +32,8 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
     });
     let max_lag = catalog.queue(status.queue).and_then(|queue| queue.assignment.max_lag);
     let trailing = status.lags.iter().map(|(node, lag)| (node_name(catalog, *node), lag_row(lag, max_lag.as_ref())));
-    let (exits, named) = (status.totals.exits, |(exit, count): (Exit, u64)| (exit.as_str().to_owned(), count));
+    let exits = status.totals.exits;
+    let named = |(exit, count): (Exit, u64)| (exit.as_str().to_owned(), count);
     // A backlog that is offloaded does not fill the disk.
     let offloads =
         status.archive.filter(|it| !it.is_pinned).and_then(|_| catalog.archiving(status.queue)?.local_bytes).is_some();
@@ -266,7 +267,8 @@ fn why_down(catalog: &State, queue: &Queue) -> String {
         .union(&assignment.eligible)
         .partition(|member| catalog.node(member.node).is_none_or(|node| node.process.member() == **member));
     let names = |members: Vec<&Member>| members.iter().map(|it| node_name(catalog, it.node)).collect::<Vec<_>>();
-    let (members, replaced) = (names(members), names(replaced));
+    let members = names(members);
+    let replaced = names(replaced);
     if members.is_empty() && !replaced.is_empty() {
         return format!(
             "no in-sync replica is running: the disk of {} was emptied or rolled back; restore it, or accept a loss with \

@@ -80,11 +80,12 @@ impl World {
     }
 
     fn connect(&mut self) {
-        let (node, random) = (self.any_node(), &mut self.random);
-        let (client_id, user) =
-            (["x", "y"][random.random_range(0..2)], if random.random_bool(0.8) { "ann" } else { "bob" });
-        let (expiry, delay) =
-            ([0, 5, u32::MAX][random.random_range(0..3)], [None, Some(0), Some(3)][random.random_range(0..3)]);
+        let node = self.any_node();
+        let random = &mut self.random;
+        let client_id = ["x", "y"][random.random_range(0..2)];
+        let user = if random.random_bool(0.8) { "ann" } else { "bob" };
+        let expiry = [0, 5, u32::MAX][random.random_range(0..3)];
+        let delay = [None, Some(0), Some(3)][random.random_range(0..3)];
         let opened = Opened { clean_start: random.random_bool(0.2), ..opened(client_id, user, expiry, delay) };
         let id = Id { owner: owner(node, self.nodes[node].boot), number: self.end };
         self.append([Record::Opened(id, opened.clone())]);
@@ -151,7 +152,8 @@ impl World {
 
     fn admit(&mut self, epoch: u64) {
         let Client { opened, was_swept, .. } = &self.clients[&epoch].1;
-        let (opened, was_swept) = (opened.clone(), *was_swept);
+        let opened = opened.clone();
+        let was_swept = *was_swept;
         let mut earlier = self.clients.range(..epoch).filter(|(_, (_, it))| it.opened.client_id == opened.client_id);
         for (_, (_, other)) in earlier.clone() {
             assert!(other.phase != Phase::Admitted || other.was_swept, "two connections have one client ID");
@@ -176,7 +178,8 @@ impl World {
             self.queues.insert(opened.client_id, epoch);
         }
         let (_, client) = self.clients.get_mut(&epoch).unwrap();
-        (client.phase, client.was_admitted) = (Phase::Admitted, !was_swept);
+        client.phase = Phase::Admitted;
+        client.was_admitted = !was_swept;
     }
 
     /// Does the due work, each part with a probability. Returns whether there was any.
@@ -234,7 +237,8 @@ impl World {
     fn compact(&mut self, share: f64) {
         let newest: BTreeMap<Vec<u8>, u64> =
             self.log.iter().map(|(offset, entry)| (entry.key.clone(), *offset)).collect();
-        let (read, mut kept) = (self.nodes.iter().map(|node| node.next).min().unwrap(), BTreeSet::new());
+        let read = self.nodes.iter().map(|node| node.next).min().unwrap();
+        let mut kept = BTreeSet::new();
         // The sweeper deletes a replaced expiring message long before the tombstone of its topic expires.
         let has_garbage = self.nodes.iter().any(|node| node.state.garbage(0).next().is_some());
         self.log.retain(|offset, entry| {
@@ -291,7 +295,8 @@ impl World {
             33..35 => self.compare(),
             35..55 => _ = self.sweep(0.9),
             _ => {
-                let (node, count) = (self.any_node(), self.random.random_range(1..12));
+                let node = self.any_node();
+                let count = self.random.random_range(1..12);
                 self.follow(node, count);
             }
         }
@@ -330,7 +335,8 @@ impl World {
 fn takeovers_crashes_and_compaction_keep_every_node_consistent() {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let seeds = number("WARREN_SEED").map_or(0..number("WARREN_SEEDS").unwrap_or(150), |seed| seed..seed + 1);
-    let (mut admitted, mut wills) = (0, 0);
+    let mut admitted = 0;
+    let mut wills = 0;
     for seed in seeds {
         println!("seed {seed}");
         let (log, nodes, sweeper, clients, queues, retained) = Default::default();

@@ -82,7 +82,8 @@ impl Kafka {
 
     async fn open(&mut self, target: Target) -> Result<Connection, ClientError> {
         self.client.choose_node();
-        let (address, key) = (Address::from(self.client.uri.clone()), self.client.name().to_owned());
+        let address = Address::from(self.client.uri.clone());
+        let key = self.client.name().to_owned();
         let opened = async {
             let mut connection = Connection::open(&address, &address.login.authority, CONNECTION).await?;
             if target == Target::Coordinator {

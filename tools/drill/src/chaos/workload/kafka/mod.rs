@@ -64,7 +64,8 @@ fn partitions(client: &Client) -> u8 {
 }
 
 async fn create_topic(client: Client) -> Result<(), ClientError> {
-    let (name, num_partitions) = (client.name().to_owned(), partitions(&client).into());
+    let name = client.name().to_owned();
+    let num_partitions = partitions(&client).into();
     let policy = if client.running.flow.guarantees.keeps_latest { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("segment.bytes", "1048576")]
         .map(|(name, value)| create_topics::Config { name: name.to_owned(), value: Some(value.to_owned()) });
@@ -90,8 +91,9 @@ impl Producer {
         let request =
             init_producer_id::Request { transactional_id, transaction_timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response = kafka.call(target, &request).await?;
-        let (id, epoch, sequences) =
-            (response.producer_id, response.producer_epoch, vec![0; partitions(&kafka.client).into()]);
+        let id = response.producer_id;
+        let epoch = response.producer_epoch;
+        let sequences = vec![0; partitions(&kafka.client).into()];
         Ok(Self { transactional_id: request.transactional_id, id, epoch, sequences })
     }
 
@@ -128,7 +130,8 @@ impl Producer {
         let request =
             end_txn::Request { transactional_id, producer_id: self.id, producer_epoch: self.epoch, committed };
         let response = kafka.call(Target::Coordinator, &request).await?;
-        (self.id, self.epoch) = (response.producer_id, response.producer_epoch);
+        self.id = response.producer_id;
+        self.epoch = response.producer_epoch;
         self.sequences.fill(0);
         Ok(())
     }
@@ -188,7 +191,8 @@ impl Cursor {
         kafka: &mut Kafka,
         mut inspect: impl FnMut(&Client, Record<'_>),
     ) -> Result<(), ClientError> {
-        let (partition, fetch_offset) = (self.partition.into(), self.offset);
+        let partition = self.partition.into();
+        let fetch_offset = self.offset;
         let partition =
             fetch::Partition { partition, fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
         let topic = kafka.client.name().to_owned();
@@ -268,7 +272,8 @@ fn transaction_of(mut record: Record<'_>) -> Option<(u64, (u64, u64))> {
 async fn read_from_start(client: Client) -> Result<(), ClientError> {
     let count = partitions(&client);
     let mut cursors: Vec<_> = (0..count).map(|partition| Cursor { partition, offset: 0 }).collect();
-    let (kafka, mut atomicity) = (&mut Kafka::connect(client).await?, Atomicity::default());
+    let kafka = &mut Kafka::connect(client).await?;
+    let mut atomicity = Atomicity::default();
     let mut check = |client: &Client, record: Record<'_>| {
         let Some((sequence, bounds)) = transaction_of(record) else { return };
         if let Some(skipped) = atomicity.observe(sequence, bounds, count.into()) {
@@ -284,7 +289,8 @@ async fn read_from_start(client: Client) -> Result<(), ClientError> {
 
 /// The only member of a group. It rejoins after errors and at random, and then continues at the committed offset.
 async fn consume_in_group(client: Client) -> Result<(), ClientError> {
-    let (kafka, mut acknowledged) = (&mut Kafka::connect(client).await?, 0);
+    let kafka = &mut Kafka::connect(client).await?;
+    let mut acknowledged = 0;
     loop {
         if let Err(error) = consume_as_new_member(kafka, &mut acknowledged).await {
             kafka.back_off(error).await?;

@@ -154,7 +154,8 @@ fn apply(
     if refusal.is_none() {
         messages = vec![(sequence, StoredCommand { command, targets: targets.clone() }.write())];
     }
-    let (terms, offset) = (with_senders(refusal, senders), log.replica.next_offset().0);
+    let terms = with_senders(refusal, senders);
+    let offset = log.replica.next_offset().0;
     let entry = log.propose(Proposal::Publish { session, floor, prev, messages, terms });
     queries.publishing(session, entry);
     if log.replica.next_offset().0 == offset {

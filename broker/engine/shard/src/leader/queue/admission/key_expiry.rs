@@ -38,7 +38,8 @@ impl KeyExpiry {
 
     /// Admission ignores these keys now, but they would reject messages when the wall clock reaches their window.
     fn end_postdated(&mut self, rules: &Rules, log: &mut Log<'_>) {
-        let (state, now) = (log.queue_state(), log.time());
+        let state = log.queue_state();
+        let now = log.time();
         if state.time() <= now || state.applied().index < self.proposed {
             return;
         }

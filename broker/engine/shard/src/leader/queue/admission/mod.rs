@@ -94,10 +94,12 @@ impl Admission {
                 if session.kind == SessionKind::Move {
                     let is_examined = cx.shared.stage != Stage::Inheriting && !cx.shared.intake.has_more();
                     let bodies = is_examined.then(|| cx.shared.queue.total_body_bytes());
-                    let (rules, codec) = (&cx.shared.rules, cx.settings.codec);
+                    let rules = &cx.shared.rules;
+                    let codec = cx.settings.codec;
                     moves::into_queue(terms.get_or_insert_default(), &messages, rules, bodies, codec, cx.log);
                 }
-                let (start, sizes) = (cx.log.replica.next_offset(), room::fitting_payloads(terms.as_deref()));
+                let start = cx.log.replica.next_offset();
+                let sizes = room::fitting_payloads(terms.as_deref());
                 let entry = cx.log.propose(Proposal::Publish { session, floor, prev, messages, terms });
                 cx.shared.queries.publishing(session, entry);
                 let end = cx.log.replica.next_offset();

@@ -49,7 +49,8 @@ impl Resizing {
 
     /// The request that adds partitions or reports this one as clear, if one is due.
     pub(crate) fn request(&mut self, shared: &Shared, log: &Log<'_>) -> Option<CatalogRequest> {
-        let (partition, now) = (shared.rules.partition, log.clock.now);
+        let partition = shared.rules.partition;
+        let now = log.clock.now;
         if !is_pending(&shared.rules) || now < self.next_attempt {
             return None;
         }

@@ -74,8 +74,10 @@ impl Uncommitted {
 
     /// The room for publishes whose payloads have these sizes in bytes.
     pub(super) fn room(&self, sizes: &[u64], cx: &Context<'_, '_>) -> Room {
-        let (rules, queue) = (&*cx.shared.rules, &cx.shared.queue);
-        let (ready, withheld) = (ready(cx), withheld(cx));
+        let rules = &*cx.shared.rules;
+        let queue = &cx.shared.queue;
+        let ready = ready(cx);
+        let withheld = withheld(cx);
         let room = remaining(rules, [ready, withheld, self.after(0)]);
         // Asking the consumers takes time in proportion to their number.
         if room.messages >= sizes.len() as u64 && room.bytes > sizes.iter().sum() {
@@ -95,7 +97,8 @@ impl Uncommitted {
 
 /// The ready messages, apart from refused ones that are about to be dead-lettered.
 fn ready(cx: &Context<'_, '_>) -> Volume {
-    let (queue, state) = (&cx.shared.queue, cx.log.queue_state());
+    let queue = &cx.shared.queue;
+    let state = cx.log.queue_state();
     if cx.shared.stage == Stage::Inheriting {
         return Volume { messages: state.live().len(), bytes: 0 };
     }
@@ -105,7 +108,8 @@ fn ready(cx: &Context<'_, '_>) -> Volume {
 
 /// The messages that count towards the limits although they are not ready.
 fn withheld(cx: &Context<'_, '_>) -> Volume {
-    let (rules, queue) = (&*cx.shared.rules, &cx.shared.queue);
+    let rules = &*cx.shared.rules;
+    let queue = &cx.shared.queue;
     // Dead letters that are kept indefinitely count, so that they are bounded too.
     let keeps = rules.dead_letter.as_ref().is_some_and(|to| to.at_least_once);
     let deferred = if keeps { cx.retirement.transfers.deferred() } else { 0 };

@@ -19,15 +19,20 @@ pub(super) fn terms(
     messages: &[(u64, Message)],
     cx: &Context<'_, '_>,
 ) -> Option<Box<Terms>> {
-    let (rules, queue, state, codec) = (&*cx.shared.rules, &cx.shared.queue, cx.log.queue_state(), cx.settings.codec);
+    let rules = &*cx.shared.rules;
+    let queue = &cx.shared.queue;
+    let state = cx.log.queue_state();
+    let codec = cx.settings.codec;
     if rules.standby {
         return Some(standby::refusal());
     }
     // Messages from a backup were accepted before.
     let is_new = session.kind != SessionKind::Restore;
-    let (refuses, deduplicates) = (is_new && rules.refuses_when_full(), dedup_keys::is_enabled(rules));
+    let refuses = is_new && rules.refuses_when_full();
+    let deduplicates = dedup_keys::is_enabled(rules);
     let refuses_batches = messages.iter().any(|(_, message)| message.span() > 1);
-    let (misrouted, mut unwanted) = (resizing::misrouted(messages, rules, codec), BTreeSet::new());
+    let misrouted = resizing::misrouted(messages, rules, codec);
+    let mut unwanted = BTreeSet::new();
     if let Some(selector) = rules.selector.as_ref().filter(|_| is_new) {
         let is_unwanted = |nth: &usize| !codec.matches(selector, &messages[*nth].1, cx.log.clock.wall, &mut 0);
         unwanted.extend((0..messages.len()).filter(is_unwanted));

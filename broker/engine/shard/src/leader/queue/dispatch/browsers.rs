@@ -57,7 +57,10 @@ impl Browsers {
         while let Some(turn) = readers.turn() {
             let selector = selectors.get(&turn.key);
             scan.allowance.begin_run();
-            let (mut messages, mut bytes, mut next, mut is_starved) = (Vec::new(), 0, turn.next, false);
+            let mut messages = Vec::new();
+            let mut bytes = 0;
+            let mut next = turn.next;
+            let mut is_starved = false;
             while messages.len() < turn.messages && bytes < turn.bytes && !is_starved {
                 let Some(offset) = cx.shared.queue.first_ready_from(next) else {
                     next = next.max(readers.end());

@@ -27,8 +27,10 @@ impl Context<'_, '_> {
     #[inline]
     pub(super) fn deliver(&mut self, receiver: Receiver, to: Delivered<ConsumerKey>, count: u32, mut message: Message) {
         let Shared { common, queue, rules, annotations, traces, .. } = &mut *self.shared;
-        let (state, codec) = (self.log.queue_state(), self.cluster.settings.codec);
-        let (consumer, offset) = (to.key, Offset(to.offset));
+        let state = self.log.queue_state();
+        let codec = self.cluster.settings.codec;
+        let consumer = to.key;
+        let offset = Offset(to.offset);
         let redelivered = to.redelivered && !mutation::on(Mutation::SayAgainAsNew);
         traces.delivered(offset, &message, TraceEvent::Delivered { to: consumer, redelivered });
         common.totals.delivered += 1;

@@ -53,7 +53,8 @@ impl Demand {
             return;
         }
         let has_backlog = queue.deliverable().is_some() && (self.reported.0 || !queue.has_room());
-        let (sole, is_owed) = (queue.sole_consumer(), std::mem::take(&mut self.is_owed));
+        let sole = queue.sole_consumer();
+        let is_owed = std::mem::take(&mut self.is_owed);
         if std::mem::replace(&mut self.reported, (has_backlog, sole)) == (has_backlog, sole)
             && !is_owed
             && !queue.is_selective()

@@ -172,7 +172,8 @@ impl Dispatch {
     /// Keeps the watermark well ahead of the message `first`, which defaults to the next one. It is raised only on
     /// demand, because after a crash of this node all messages below it count as possibly delivered (§6.8).
     fn raise_watermark(&mut self, first: Option<u64>, cx: &mut Context<'_, '_>) {
-        let (queue, ahead) = (&mut cx.shared.queue, cx.cluster.settings.watermark_ahead);
+        let queue = &mut cx.shared.queue;
+        let ahead = cx.cluster.settings.watermark_ahead;
         let first = first.or_else(|| queue.head()).unwrap_or(queue.next_offset());
         if self.watermark < first + ahead.div_ceil(2) {
             self.watermark = first + ahead;

@@ -93,7 +93,8 @@ impl Recipients {
 
     /// Records the processes that this turn may send messages to. `is_moving` means that the mover has messages.
     pub(super) fn record(&mut self, is_moving: bool, sites: &Sites, cx: &mut Context<'_, '_>) {
-        let (shared, now) = (&*cx.shared, cx.cluster.now);
+        let shared = &*cx.shared;
+        let now = cx.cluster.now;
         // If commits are slow, removing a recipient that is still being added could block deliveries indefinitely.
         let is_reviewed =
             self.may_send(shared, cx.log.queue_state()) && self.review_due.take_if(|due| *due <= now).is_some();

@@ -38,7 +38,9 @@ pub(crate) struct Scan {
 
 impl Scan {
     pub(super) fn begin_turn(&mut self, settings: &Settings) {
-        (self.missing, self.postponed, self.allowance) = (None, None, Allowance::new(settings.scan_steps));
+        self.missing = None;
+        self.postponed = None;
+        self.allowance = Allowance::new(settings.scan_steps);
     }
 
     /// Examines a ready message. Without a selector, every message matches.

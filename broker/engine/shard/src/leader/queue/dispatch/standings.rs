@@ -39,7 +39,8 @@ impl Standings {
             self.due = None;
         } else if *self.due.get_or_insert(now.plus_micros(REPORT_DELAY)) <= now {
             let changed = queue.turns_from(self.next_turn);
-            (self.next_turn, self.due) = (queue.next_turn(), None);
+            self.next_turn = queue.next_turn();
+            self.due = None;
             changed.into_iter().for_each(|key| report(key, shared));
         }
     }

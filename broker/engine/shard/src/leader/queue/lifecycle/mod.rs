@@ -179,7 +179,9 @@ impl Lifecycle {
         shared: &Shared,
         log: &Log<'_>,
     ) -> Closing {
-        let (counts, version, now) = (shared.queue.counts(), shared.assignment.version, log.clock.now);
+        let counts = shared.queue.counts();
+        let version = shared.assignment.version;
+        let now = log.clock.now;
         if if_unused && counts.consumers > 0 {
             return Closing::InUse;
         }

@@ -28,7 +28,8 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn touch(&mut self, now: Moment) {
-        (self.used, self.idle_before) = (now, 0);
+        self.used = now;
+        self.idle_before = 0;
     }
 
     /// Resets the usage, as if the queue had just been declared.

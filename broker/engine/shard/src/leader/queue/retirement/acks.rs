@@ -122,7 +122,8 @@ impl Retirement {
         shared: &mut Shared,
         log: &mut Log<'_>,
     ) {
-        let (mut dead, mut returned) = (Vec::new(), Vec::with_capacity(offsets.len()));
+        let mut dead = Vec::new();
+        let mut returned = Vec::with_capacity(offsets.len());
         for (offset, count) in offsets {
             // A return counts only if it comes from the holder and carries the next delivery count (§6.8).
             let holder = shared.queue.holder(offset.0).filter(|holder| {

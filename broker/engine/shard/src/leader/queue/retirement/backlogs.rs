@@ -41,7 +41,8 @@ impl Runs {
 
     fn insert(&mut self, offset: u64, mut state: State) {
         self.remove(offset);
-        let (mut start, mut end) = (offset, offset + 1);
+        let mut start = offset;
+        let mut end = offset + 1;
         if let Some((before, (before_end, same))) = self.0.range(..offset).next_back().filter(|(_, run)| run.1 == state)
         {
             // Equal states share their list of queues.
@@ -322,7 +323,8 @@ mod tests {
         end: u64,
         accepts: fn(Obstacle, u64) -> bool,
     ) -> (usize, Vec<u64>) {
-        let (mut attempts, mut completed) = (0, Vec::new());
+        let mut attempts = 0;
+        let mut completed = Vec::new();
         while let Some(due) = backlogs.due().filter(|due| due.0 < end * 1_000_000) {
             *now = due.max(*now);
             for (offset, _) in backlogs.retry(*now, 64) {
@@ -341,7 +343,8 @@ mod tests {
 
     #[test]
     fn a_full_target_is_probed_with_one_message_and_then_drained_in_order() {
-        let (mut backlogs, mut now) = (Backlogs::default(), Moment(0));
+        let mut backlogs = Backlogs::default();
+        let mut now = Moment(0);
         (0..10_000).for_each(|offset| defer(&mut backlogs, offset, &[ONE]));
         let (attempts, completed) = run(&mut backlogs, &mut now, 60, |_, _| false);
         assert!((8..20).contains(&attempts) && completed.is_empty(), "{attempts}");
@@ -352,7 +355,8 @@ mod tests {
 
     #[test]
     fn a_message_for_two_targets_reaches_each_when_that_has_room() {
-        let (mut backlogs, mut now) = (Backlogs::default(), Moment(0));
+        let mut backlogs = Backlogs::default();
+        let mut now = Moment(0);
         (0..100).for_each(|offset| defer(&mut backlogs, offset, &[ONE, TWO]));
         assert_eq!(run(&mut backlogs, &mut now, 10, |obstacle, _| obstacle == TWO).1, Vec::<u64>::new());
         assert!(!backlogs.backlogs.contains_key(&TWO) && backlogs.len() == 100);
@@ -361,7 +365,8 @@ mod tests {
 
     #[test]
     fn unroutable_messages_do_not_hide_one_that_has_got_a_route() {
-        let (mut backlogs, mut now) = (Backlogs::default(), Moment(0));
+        let mut backlogs = Backlogs::default();
+        let mut now = Moment(0);
         (0..1_000).for_each(|offset| defer(&mut backlogs, offset, &[Obstacle::NoRoute]));
         let (attempts, completed) = run(&mut backlogs, &mut now, 60, |_, offset| offset == 900);
         assert!(attempts < 20_000, "{attempts}");

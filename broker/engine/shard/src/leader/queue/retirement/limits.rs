@@ -116,7 +116,8 @@ impl Retirement {
         if !rules.drops_when_full() || intake.awaits_bucket() {
             return;
         }
-        let (since, now) = (&mut self.enforcement.selecting_since, log.clock.now);
+        let since = &mut self.enforcement.selecting_since;
+        let now = log.clock.now;
         *since = queue.is_selecting().then(|| since.unwrap_or(now));
         let is_selecting = since.is_some_and(|since| now.micros_since(since) < SELECTION_GRACE);
         // A consumer with room waits only for the next body or for the watermark, unless groups block all messages.

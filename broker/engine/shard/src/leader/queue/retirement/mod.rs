@@ -131,7 +131,8 @@ impl Retirement {
         if shared.queue.has_watched() {
             self.transfers.add(reason, shared.queue.take_watched(&mut offsets).iter().flatten());
         }
-        let (ranges, exit): (Vec<_>, _) = (offsets.iter().collect(), exit_of(reason));
+        let ranges: Vec<_> = offsets.iter().collect();
+        let exit = exit_of(reason);
         shared.traces.all(ranges.iter().cloned(), &TraceEvent::Leaves(exit.in_log()));
         log.propose(Proposal::SettleRanges { ranges, exit });
     }

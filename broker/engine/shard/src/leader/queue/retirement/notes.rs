@@ -40,7 +40,8 @@ impl Retirement {
 }
 
 fn note_leaving(messages: impl IntoIterator<Item = (u64, Reason)>, rules: &Rules, log: &mut Log<'_>) {
-    let (mut leaving, state) = (BTreeMap::<u8, RangeSet>::new(), log.queue_state());
+    let mut leaving = BTreeMap::<u8, RangeSet>::new();
+    let state = log.queue_state();
     for (offset, reason) in messages.into_iter().filter(|_| rules.supports(Capability::Notes)) {
         let mut noted = state.notes().into_iter().flat_map(|notes| notes.leaving());
         if let Some(code) = LEAVING.iter().position(|listed| *listed == reason)

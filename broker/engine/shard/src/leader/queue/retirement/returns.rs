@@ -31,7 +31,8 @@ impl Retirement {
         Shared { queue, rules, annotations, .. }: &mut Shared,
         log: &mut Log<'_>,
     ) -> Index {
-        let (mut pauses, mut moved) = (Vec::new(), Vec::new());
+        let mut pauses = Vec::new();
+        let mut moved = Vec::new();
         for &(offset, count) in &offsets {
             let mut excused = annotations.excused(offset, log.queue_state());
             if rules.excuses(cause) {

@@ -211,7 +211,9 @@ impl TransferQueue {
 
     /// Hands out messages whose bodies are in memory.
     pub(crate) fn fill(&mut self, shared: &mut Shared, budget: &mut Budget, log: &Log<'_>, settings: &Settings) {
-        let (is_paced, before, now) = (self.has_only_few_due(settings), self.out.len(), log.clock.now);
+        let is_paced = self.has_only_few_due(settings);
+        let before = self.out.len();
+        let now = log.clock.now;
         let earliest = Moment(self.paced_until.0.saturating_sub(BURST * PACE));
         self.resume_at = (is_paced && now < earliest).then_some(earliest);
         if self.resume_at.is_some() {

@@ -71,7 +71,8 @@ impl Takeover {
     /// ready, so the outdated notes on their position have no effect.
     pub(crate) fn apply_notes(&mut self, retirement: &mut Retirement, shared: &mut Shared, log: &mut Log<'_>) {
         let Some(start) = self.unapplied.offsets.first() else { return };
-        let (state, queue) = (log.queue_state(), &mut shared.queue);
+        let state = log.queue_state();
+        let queue = &mut shared.queue;
         let end = shared.intake.first_awaited().unwrap_or(state.next_offset().0);
         let ranges = self.unapplied.offsets.iter().take_while(|range| range.start < end);
         let ranges: Vec<_> = ranges.map(|range| range.start..range.end.min(end)).collect();
