@@ -5,7 +5,7 @@
 
 # The crates that the training exercises. LLVM treats unexecuted code as cold, so all other crates get no profile.
 trained='warren_(allocator|amqp|amqp_server|broker|buffer|client_layer|fields|message|peer|queue|queue_messages|ranges'
-trained+='|replication|shard|store|trust)|bytes|mio|parking_lot|prost|rustls|tokio|tokio_rustls|tokio_util'
+trained+='|replication|shard|store|trust|types)|bytes|mio|parking_lot|prost|rustls|tokio|tokio_rustls|tokio_util'
 # Without optimization, these would dominate the training.
 computing='argon2|blake2|crc_fast|ring'
 

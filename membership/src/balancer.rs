@@ -9,7 +9,7 @@ use openraft::ChangeMembers;
 use tokio::time::{Instant, timeout};
 use warren_catalog::balance::{Balance, Conditions, Planner, Round, Scope, Weights, next_steps};
 use warren_catalog::{Capability, Command, Node};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::config::TICK;

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
-use warren_replication::types::{CLOCK_TOLERANCE, Clock, Moment};
+use warren_types::{CLOCK_TOLERANCE, Clock, Moment};
 
 /// The current time on the protocol's clock.
 #[must_use]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use warren_catalog::Command;
 use warren_catalog::controller::{View, decide};
 use warren_catalog::health::{Assessment, Impairment};
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use crate::config::TICK;
 use crate::core::Core;

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use warren_replication::types::{Moment, NodeId, Process};
 use warren_store::Database;
+use warren_types::{Moment, NodeId, Process};
 
 use crate::clock;
 use crate::cluster_time::Clocks;

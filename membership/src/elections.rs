@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::config::{TICK, Timing};
 use crate::core::Core;

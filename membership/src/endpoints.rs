@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_catalog::Node;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::core::Core;
 use crate::gossip::Record;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use warren_peer::catalog::Payload;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::clock;
 use crate::core::Core;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use openraft::BasicNode;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::MembershipError;
 use crate::core::Core;
@@ -331,7 +331,7 @@ impl Core {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation};
+    use warren_types::{Boot, Incarnation};
 
     use super::*;
 

@@ -27,8 +27,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use warren_catalog::balance::Weights;
 use warren_catalog::health::Report;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::config::{MembershipConfig, TICK, Timing};
 use crate::delays::Delays;

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use warren_catalog::{Addresses, Command, Refusal};
 use warren_peer::catalog::{JoinReply, JoinRequest};
-use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::ClusterId;
+use warren_types::{Damage, Process, QueueId};
 
 use crate::MembershipError;
 use crate::cluster_time;

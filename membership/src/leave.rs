@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_catalog::{Command, Led};
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use crate::core::Core;
 use crate::lease::keeper;

@@ -73,8 +73,8 @@ use tokio::time::Instant;
 use warren_catalog::balance::Conditions;
 use warren_catalog::health::Report;
 use warren_catalog::{Capability, Change, Command, Led, Outcome, Refusal, State};
-use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_store::{ClusterId, Database};
+use warren_types::{Damage, Moment, NodeId, Process, QueueId};
 
 use crate::core::Core;
 use crate::propose::Proposal;

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use warren_catalog::health::Path;
 use warren_peer::catalog::SuspectReport;
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::config::TICK;
@@ -369,7 +369,7 @@ fn replace<T: PartialEq>(slot: &mut T, value: T) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation};
+    use warren_types::{Boot, Incarnation};
 
     use super::*;
 

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 use warren_peer::catalog::Header;
 use warren_peer::catalog::catalog_client::CatalogClient;
-use warren_replication::types::NodeId;
 use warren_store::ClusterId;
 use warren_trust::{TcpTimeouts, Trust, dialer_with};
+use warren_types::NodeId;
 
 use crate::delays::MAX_ALLOWANCE;
 

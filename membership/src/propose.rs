@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use warren_catalog::{Capability, Command, Outcome, ProposalId, Refusal};
 use warren_peer::catalog::ForgetRequest;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::core::Core;
 use crate::forks::Call;

@@ -9,8 +9,8 @@ use openraft::{BasicNode, ChangeMembers};
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 use warren_catalog::Command;
-use warren_replication::types::{NodeId, Process};
 use warren_store::ClusterId;
+use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use openraft::{BasicNode, EntryPayload, Membership};
 use warren_catalog::recovery::Kept;
 use warren_catalog::{Change, State};
-use warren_replication::types::{Member, QueueId};
 use warren_store::{ClusterId, Database, LogStore};
+use warren_types::{Member, QueueId};
 
 use crate::MembershipError;
 use crate::join::random_cluster_id;

@@ -1,7 +1,7 @@
 //! Publishes a node's load, alarms, usage, metrics and weights through gossip, and reads those of the other nodes.
 
 use warren_catalog::balance::Weights;
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use crate::gossip::{ARCHIVE, METRICS};
 use crate::{Load, Membership, Usage, balancer};

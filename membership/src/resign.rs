@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use tokio::time::{Instant, sleep, timeout_at};
 use warren_catalog::Refusal;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::core::Core;
 use crate::propose::{self, ProposeError};

@@ -14,8 +14,8 @@ use warren_peer::catalog::{
     AppliedReport, ForgetRequest, Greeting, Header, JoinReply, JoinRequest, LeaseReply, LeaseRequest, Nothing, Payload,
     Process as WireProcess, SuspectReport,
 };
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_store::ClusterId;
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;

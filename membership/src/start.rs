@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use openraft::error::Fatal;
 use tokio::sync::mpsc;
-use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::Database;
+use warren_types::{Damage, Process, QueueId};
 
 use crate::config::MembershipConfig;
 use crate::core::{Core, Parts};

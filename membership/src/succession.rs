@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
 use warren_peer::catalog::Payload;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::clock;
 use crate::core::Core;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use warren_catalog::Addresses;
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::core::Core;
 use crate::gossip::{Gossip, Load};

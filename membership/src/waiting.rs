@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::BasicNode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;

@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Boot, Member, NodeId, Process};
+use warren_types::{Boot, Member, NodeId, Process};
 
 /// One entry per node, for its current disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl Watermarks {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::Incarnation;
+    use warren_types::Incarnation;
 
     use super::*;
 

@@ -3,14 +3,14 @@
 //! last offloaded entry (§7.3).
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Epoch, Index, Offset, Position, QueueId};
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::log::{Completion, Log, Offload, position_in};
 use crate::marks::Marks;
-use crate::mutation::{self, Mutation};
 use crate::notes::Notes;
 use crate::queue_state::QueueState;
-use crate::types::{Epoch, Index, Offset, Position, QueueId};
 
 const VERSION: u8 = 4;
 /// [`VERSION`] followed by notes. Used only if there are notes, so that other checkpoints stay readable after a

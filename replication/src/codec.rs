@@ -3,8 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 pub(crate) use warren_message::Malformed;
 use warren_message::{MessageState, RemoteQueue};
-
-use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session, SessionKind};
+use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session, SessionKind};
 
 /// Reads values from the front of a slice.
 pub(crate) struct Reader<'a> {

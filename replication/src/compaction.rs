@@ -19,16 +19,16 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Moment, Offset};
 
 use crate::log::Log;
 use crate::merging::{EmptyRun, Examined};
-use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
 use crate::record::{self, Record};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
-use crate::types::{Index, Moment, Offset};
 
 /// No pass starts if the live messages form more ranges than this. Compaction is meant for a long log that is pinned by
 /// few live messages.

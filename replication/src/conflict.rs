@@ -5,10 +5,10 @@
 //! therefore requires evidence before it truncates.
 
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Position};
 
-use crate::mutation::{self, Mutation};
 use crate::replica_state::ReplicaState;
-use crate::types::{Index, Position};
 
 /// The information about the leader's log that a message carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Part;
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
 
 use crate::checkpoint;
 use crate::compaction::Compaction;
 use crate::log::Log;
 use crate::message::MirrorMessage;
-use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::record::{self, Edit, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
-use crate::types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
 
 /// The damaged parts of this replica, and the reads in progress for repairs of other replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::block::Block;
 use warren_message::{Message, RemoteQueue};
+use warren_types::{Index, Moment, Offset, Process, Session};
 
 use crate::keys::Key;
 use crate::message::SettleReason;
 use crate::notes::Note;
 use crate::record::{Record, push_run, push_runs};
 use crate::settings::Settings;
-use crate::types::{Index, Moment, Offset, Process, Session};
 
 /// Records and messages of the next entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,12 +1,13 @@
 //! Invariants of a replica, which hold between any two steps.
 
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Offset};
+
 use crate::log::{Log, Pending};
-use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
 use crate::record::Entry;
 use crate::replica::Replica;
-use crate::types::{Index, Offset};
 
 /// A violated invariant of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

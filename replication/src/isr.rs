@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Index, Member, Moment, Process};
 
-use crate::mutation::{self, Mutation};
 use crate::settings::Settings;
 use crate::step::Action;
-use crate::types::{Assignment, Index, Member, Moment, Process};
 
 /// A membership change that the leader has proposed to the catalog, and whose outcome is not known yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 use warren_ranges::PackedSet;
+use warren_types::MAX_CLOCK_SKEW;
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::types::MAX_CLOCK_SKEW;
 
 /// A hash of the value that identifies a message.
 pub type Key = u128;

@@ -12,12 +12,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Epoch, Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 use crate::counters::Counters;
 use crate::entry_builder::{EntryBuilder, Pace};
 use crate::isr::{AppendTimes, InSync};
 use crate::keys::Keys;
-use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::producers::Producers;
 use crate::progress::{Phase, Progress};
@@ -28,7 +29,6 @@ use crate::session::SessionTable;
 use crate::settings::TableLimits;
 use crate::step::{Action, Proposal};
 use crate::trail::Trail;
-use crate::types::{Assignment, Epoch, Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 /// The leader of one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

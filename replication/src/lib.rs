@@ -6,7 +6,6 @@
 //! lists the obligations of its driver.
 
 pub mod archive;
-pub mod capability;
 mod checkpoint;
 mod codec;
 mod compaction;
@@ -28,9 +27,7 @@ pub mod message;
 mod mirror;
 #[cfg(test)]
 mod model;
-pub mod mutation;
 pub mod notes;
-mod plural;
 pub mod positions;
 pub mod producers;
 mod progress;
@@ -56,12 +53,10 @@ mod sim;
 pub mod step;
 pub mod stream_state;
 mod trail;
-pub mod types;
 
 pub use checkpoint::CheckpointError;
 pub use invariants::Violation;
 pub use merging::Examined;
-pub use plural::plural;
 pub use recovery::Recovery;
 pub use replica::Replica;
 pub use settings::Settings;

@@ -6,12 +6,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::{Epoch, Index, Offset, Position, is_ahead};
 
 use crate::marks::{Mark, Marks};
 use crate::notes::Note;
 use crate::ranges::RangeSet;
 use crate::record::{self, Entry, Record};
-use crate::types::{Epoch, Index, Offset, Position, is_ahead};
 
 /// An entry that is not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

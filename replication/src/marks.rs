@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
+use warren_types::{Index, Offset, is_ahead};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::types::{Index, Offset, is_ahead};
 
 /// The maximum number of marks. When there are more, every other one is dropped.
 pub(crate) const MAX_MARKS: usize = 2048;

@@ -8,13 +8,13 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Moment};
 
 use crate::log::counted_size;
-use crate::mutation::{self, Mutation};
 use crate::record::{self, Entry, Record, Summary};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Write};
-use crate::types::{Index, Moment};
 
 /// An applied entry that a pass of compaction has examined.
 #[derive(Clone, Debug)]

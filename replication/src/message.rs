@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Epoch, Index, Position, Version};
+use warren_types::{Epoch, Index, Position, Version};
 
 /// A message between replicas. `epoch` is the highest epoch that the sender knows. A receiver that knows a higher one
 /// replies with [`MirrorMessage::Fenced`] (§5.1).

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Epoch, Index, Moment, NodeId, Position};
 
 use crate::checkpoint::Checkpoint;
 use crate::conflict::{Evidence, Resolution};
 use crate::log::position_in;
 use crate::message::{MirrorMessage, UncleanReset};
-use crate::mutation::{self, Mutation};
 use crate::rare;
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Conflict};
-use crate::types::{Epoch, Index, Moment, NodeId, Position};
 
 /// A mirror's state towards the leader of the current epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

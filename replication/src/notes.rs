@@ -9,6 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::{Annotation, Message, MessageState, MovedBack};
+use warren_types::{Index, Offset, Process};
 
 use crate::archive::{self, Archive};
 use crate::counters::Counters;
@@ -17,7 +18,6 @@ use crate::producers::{ProducerState, Producers};
 use crate::ranges::RangeSet;
 use crate::recipients::Recipients;
 use crate::record::Entry;
-use crate::types::{Index, Offset, Process};
 
 /// The reason in a [`Note::Leaving`] for a message that exceeds a length limit.
 pub const REFUSED: u8 = 2;
@@ -461,7 +461,7 @@ mod tests {
 
     use super::*;
     use crate::codec::Reader;
-    use crate::types::{Boot, Incarnation, NodeId};
+    use warren_types::{Boot, Incarnation, NodeId};
 
     const USED: Usage = Usage { had_consumer: true, idle: Some(Idle { since: 1 << 40, expires: 60_000 }) };
 

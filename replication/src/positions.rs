@@ -5,8 +5,7 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-
-use crate::types::Offset;
+use warren_types::Offset;
 
 /// The point at which a consumer or a group resumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use warren_message::{Part, Producer, Transactional};
+use warren_types::Offset;
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::notes::Note;
 use crate::settings::TableLimits;
-use crate::types::Offset;
 
 /// The maximum number of open transactions. Their producers are never evicted.
 pub const MAX_TRANSACTIONS: usize = 8_192;

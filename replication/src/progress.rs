@@ -4,14 +4,14 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 use crate::checkpoint;
 use crate::message::{MirrorMessage, UncleanReset};
-use crate::mutation::{self, Mutation};
 use crate::record;
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
-use crate::types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
 
 /// The phase of replication to a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -6,8 +6,8 @@
 use std::fmt::Write;
 
 use warren_history::{Proof, check_declarations, mutations, replace_table};
+use warren_types::mutation::{self, Mutation};
 
-use crate::mutation::{self, Mutation};
 use crate::sim::generator::{Family, generate};
 use crate::sim::violation::Kind;
 use crate::{model, scenarios, sim};

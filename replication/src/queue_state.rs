@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Confirm, Offset, Position};
 
 use crate::archive::Archive;
 use crate::codec::{Malformed, Reader, Writer};
 use crate::keys::Keys;
-use crate::mutation::{self, Mutation};
 use crate::notes::{Note, Notes};
 use crate::ranges::{self, RangeSet};
 use crate::record::{Entry, Record};
 use crate::reserved::Reserved;
 use crate::session::SessionTable;
 use crate::step::Committed;
-use crate::types::{Confirm, Offset, Position};
 
 /// A queue's state at one committed index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -395,7 +395,7 @@ mod tests {
 
     use super::*;
     use crate::message::SettleReason;
-    use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Process, Session};
+    use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Process, Session};
 
     fn session() -> Session {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };

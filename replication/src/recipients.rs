@@ -6,10 +6,10 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Process};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::mutation::{self, Mutation};
-use crate::types::{Index, Process};
 
 /// The note in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -4,14 +4,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Boot, Epoch, Index, Offset, Position, QueueId};
 
 use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::damage::Damaged;
 use crate::log::Log;
-use crate::mutation::{self, Mutation};
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record, RecordError};
-use crate::types::{Boot, Epoch, Index, Offset, Position, QueueId};
 
 /// A stored log is invalid, or was written by a later version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -10,19 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version};
 
 use crate::counters::{Counters, EngineCounters};
 use crate::leader::{DiskStalled, Leader};
 use crate::merging::Examined;
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Mirror};
-use crate::mutation::{self, Mutation};
 use crate::record;
 use crate::recovery::Recovery;
 use crate::replica_state::ReplicaState;
 use crate::settings::Settings;
 use crate::step::{Action, Event, Proposal};
-use crate::types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version};
 
 pub use inspect::{MirrorState, MirrorStatus};
 pub use stored::StoredLog;

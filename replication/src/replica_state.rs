@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
 use crate::archive::Archive;
 use crate::checkpoint::{self, Checkpoint};
@@ -11,14 +13,12 @@ use crate::compaction::Compaction;
 use crate::damage::Damaged;
 use crate::disk::Disk;
 use crate::log::{Log, Pending};
-use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record};
 use crate::recovery::Recovery;
 use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
-use crate::types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
 
 /// An idle or short queue takes a checkpoint after this fraction (1/32) of the usual bytes or entries. Each checkpoint
 /// leaves a range tombstone in the store, so a slow queue must not take one per message.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 use warren_message::MessageState;
+use warren_types::{Offset, Position};
 
 use crate::codec::{Malformed, Reader, Writer, put_states};
 use crate::keys::Keys;
@@ -12,7 +13,6 @@ use crate::notes::{Note, REFUSED};
 use crate::queue_state::QueueState;
 use crate::ranges::{self, RangeSet};
 use crate::step::Proposal;
-use crate::types::{Offset, Position};
 
 /// The maximum number of message states or keys in one log record.
 const PER_RECORD: usize = 1_024;
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
     use crate::record::{Entry, Record};
-    use crate::types::{Boot, Incarnation, Index, NodeId, Process, Session};
+    use warren_types::{Boot, Incarnation, Index, NodeId, Process, Session};
 
     fn apply(state: &mut QueueState, messages: u32, records: Vec<Record>) {
         let position = Position::default();

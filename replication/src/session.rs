@@ -7,10 +7,10 @@ use std::ops::Range;
 use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 use warren_message::RemoteQueue;
+use warren_types::{QueueId, Session};
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::ranges::{self, RangeSet};
-use crate::types::{QueueId, Session};
 
 /// The maximum number of ranges in an origin's set. Messages that were routed elsewhere leave gaps while older messages
 /// are still in flight.
@@ -221,7 +221,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::types::{Boot, Incarnation, NodeId, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Process};
 
     fn session() -> Session {
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };

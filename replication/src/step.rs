@@ -17,13 +17,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_message::{Message, RemoteQueue, Sender};
+use warren_types::{Assignment, Boot, Confirm, Damage, Index, LogEnd, Member, NodeId, Offset, Process, Session};
 
 use crate::exit::Exit;
 use crate::keys::Key;
 use crate::message::MirrorMessage;
 use crate::notes::Note;
 use crate::room::Room;
-use crate::types::{Assignment, Boot, Confirm, Damage, Index, LogEnd, Member, NodeId, Offset, Process, Session};
 
 /// An input of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -342,7 +342,7 @@ pub enum Write {
         aside: Option<Index>,
     },
     /// Store the durable epoch (§5.1).
-    Epoch(crate::types::Epoch),
+    Epoch(warren_types::Epoch),
     /// Store the process that reports entries as durable on receipt, before they are synced (§5.7). With `None`, the
     /// replica reports only synced entries.
     Received(Option<Boot>),

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use warren_message::Producer;
+use warren_types::Offset;
 
 use crate::codec::{Malformed, Reader, Writer};
 use crate::exit::Exit;
@@ -15,7 +16,6 @@ use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
 use crate::replica::Replica;
 use crate::step::Proposal;
-use crate::types::Offset;
 
 /// The approximate size of one part, in bytes.
 const PART_BYTES: usize = 256 << 10;

@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Index, Lag, Moment};
+use warren_types::{Index, Lag, Moment};
 
 /// The maximum number of entries recorded. Commits wait for mirrors that are further behind, regardless of `max-lag`.
 const MAX_STEPS: usize = 1 << 16;

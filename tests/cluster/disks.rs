@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, LogStore, Options, open};
 use warren_tests::processes::{Cluster, Node, eventually};
+use warren_types::{Index, QueueId};
 
 use crate::restarting::{fill, queue_name};
 

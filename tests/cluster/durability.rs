@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Output;
 
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::LogStore;
 use warren_tests::processes::{Cluster, Node, eventually};
+use warren_types::{Index, QueueId};
 
 use crate::disks::open_store;
 use crate::restarting::{fill, queue_name};

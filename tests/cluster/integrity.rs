@@ -8,9 +8,9 @@ use std::process::Output;
 use serde_json::json;
 use warren_replication::record::{self, Edit};
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::LogStore;
 use warren_tests::processes::{Cluster, Node, eventually};
+use warren_types::{Index, QueueId};
 
 use crate::disks::open_store;
 

@@ -17,8 +17,8 @@ use warren_catalog::{
 use warren_policy::{Distribution, Mode, Policy};
 use warren_queue::partition::Partition;
 use warren_queue::{GroupRules, Kind, Rules};
-use warren_replication::types::{Assignment, Damage, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, QueueInfo};
+use warren_types::{Assignment, Damage, NodeId, Process, QueueId};
 
 const VHOST: &str = "/";
 

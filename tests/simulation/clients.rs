@@ -7,8 +7,8 @@ use warren_history::Rng;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, Process, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Offset, Process, QueueId, Session};
 
 use crate::history::Role;
 use crate::oracle::{Holder, Oracle};

@@ -10,11 +10,11 @@ use warren_history::Rng;
 use warren_queue::{Reason, Rules};
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Boot, Clock, Incarnation, Moment, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{
     Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, ToChannel, Transfers, exit_of,
 };
 use warren_shard::{Settings, Shard};
+use warren_types::{Boot, Clock, Incarnation, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::catalog::{Catalog, command};
 use crate::disk::Disk;

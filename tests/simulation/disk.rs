@@ -9,7 +9,7 @@ use warren_history::Rng;
 use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, Position, QueueId};
+use warren_types::{Boot, Epoch, Index, Position, QueueId};
 
 type Batch = Vec<(QueueId, Option<Write>)>;
 

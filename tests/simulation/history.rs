@@ -5,7 +5,7 @@ use warren_history::Sparse;
 use warren_policy::{MinInSync, Mirror, Mode, Replicas};
 use warren_queue::{ArchiveRules, Rules};
 use warren_queue_messages::ReadFrom;
-use warren_replication::types::{Durability, NodeId, QueueId};
+use warren_types::{Durability, NodeId, QueueId};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {

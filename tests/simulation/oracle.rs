@@ -18,8 +18,8 @@ use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Epoch, NodeId, Process, QueueId, Session};
 use warren_shard::step::Transfer;
+use warren_types::{Epoch, NodeId, Process, QueueId, Session};
 
 use history::{Around, History, Known};
 use leases::Leases;

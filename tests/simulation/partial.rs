@@ -3,7 +3,7 @@
 use warren_history::Sparse;
 use warren_policy::{Leaders, MinInSync, Mirror, Mode, Replicas};
 use warren_queue::Rules;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use crate::catalog::name;
 use crate::history::{Fault, History, Limp, Role};

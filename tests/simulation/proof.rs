@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use warren_history::{Proof, check_declarations, list, mutations, replace_table};
-use warren_replication::mutation::{self, Mutation};
+use warren_types::mutation::{self, Mutation};
 
 use crate::generator::{Family, generate};
 use crate::runner::play;

@@ -9,8 +9,8 @@ use warren_history::{Rng, violation};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Offset, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Offset, QueueId, Session};
 
 use crate::clients::Wants;
 use crate::oracle::{Holder, Oracle};
@@ -139,7 +139,7 @@ impl Link {
         event: ToChannel,
         holder: Holder,
         oracle: &mut Oracle,
-        alive: impl Fn(warren_replication::types::Process) -> bool,
+        alive: impl Fn(warren_types::Process) -> bool,
         wants: &mut Wants,
     ) -> bool {
         match event {

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State, snapshot};
 use warren_history::violation;
-use warren_replication::types::QueueId;
 use warren_shard::step::Input;
+use warren_types::QueueId;
 
 use crate::catalog::Catalog;
 use crate::violation::{Kind, Violation, malformed};

@@ -5,8 +5,8 @@ use warren_history::{Rng, violation};
 use warren_message::Message;
 use warren_queue::Rules;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, ReadFrom, Reading};
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Offset, QueueId};
 
 use crate::clients::Wants;
 use crate::oracle::Oracle;

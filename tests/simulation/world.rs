@@ -24,9 +24,9 @@ use warren_catalog::lease_extension::Regulator;
 use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Epoch, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{ArchiveProgress, CatalogRequest, Effects, Input, Local};
 use warren_shard::{Settings, Shard};
+use warren_types::{Epoch, NodeId, Offset, Process, QueueId};
 
 use self::archive::{ArchiveCounts, Bucket, Request};
 use self::boot::Starting;
@@ -103,7 +103,7 @@ enum Event {
     Read {
         request: u64,
         queue: QueueId,
-        first: warren_replication::types::Index,
+        first: warren_types::Index,
         max_bytes: usize,
     },
     Archiver,

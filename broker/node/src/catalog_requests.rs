@@ -16,8 +16,8 @@ use warren_broker::monitoring::events::{self, Events};
 use warren_broker::shard::CatalogRequests;
 use warren_catalog::{Capability, Command, PartitionCommand};
 use warren_membership::Membership;
-use warren_replication::types::{Assignment, Epoch, Member, Process, QueueId};
 use warren_shard::step::CatalogRequest;
+use warren_types::{Assignment, Epoch, Member, Process, QueueId};
 
 use super::handle::propose;
 
@@ -237,7 +237,7 @@ impl CatalogRequests for Proposals {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_replication::types::Version;
+    use warren_types::Version;
 
     use super::*;
 

@@ -24,8 +24,8 @@ use warren_peer::direct::DirectMessage;
 use warren_peer::subscribers::Notice;
 use warren_queue::Rules;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::{Input, QueueInfo};
+use warren_types::{NodeId, Process, QueueId};
 
 /// Forwards changes of the applied catalog to routes and shards, in order.
 pub(super) struct CatalogEvents {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tracing::warn;
 use warren_http_server::{PreviousProcess, ProcessEnd};
-use warren_replication::types::Boot;
+use warren_types::Boot;
 
 /// The file in the data directory. It holds the [`PreviousProcess`] that applies if the running process ends now.
 pub(super) const FILE: &str = "exit.json";

@@ -10,7 +10,7 @@ use warren_broker::process::descriptors;
 use warren_client_layer::Clients;
 use warren_config::Config;
 use warren_membership::clock;
-use warren_replication::plural;
+use warren_types::plural;
 
 /// How often open files are checked.
 const LOOK: Duration = Duration::from_secs(1);

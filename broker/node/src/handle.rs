@@ -32,10 +32,10 @@ use warren_http_server::{Certificate, Control, PreviousProcess};
 use warren_membership::{Membership, ProposeError, RaftRole, Usage, clock};
 use warren_message::RemoteQueue;
 use warren_oauth::Tokens;
-use warren_replication::types::{Moment, NodeId, Process, QueueId};
 use warren_service::{BoxFuture, CertificateExpiry, Cluster, NodeStats, node_name};
 use warren_shard::step::Local;
 use warren_store::{Database, DiskSpace};
+use warren_types::{Moment, NodeId, Process, QueueId};
 
 use crate::exit_record::ExitRecord;
 use crate::protocols::Description;

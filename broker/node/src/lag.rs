@@ -9,9 +9,9 @@ use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_catalog::State;
 use warren_membership::{Membership, clock};
-use warren_replication::plural;
-use warren_replication::types::Assignment;
 use warren_shard::step::QueueStatus;
+use warren_types::Assignment;
+use warren_types::plural;
 
 /// How often queues are checked.
 const LOOK: Duration = Duration::from_secs(1);

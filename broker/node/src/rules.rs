@@ -15,7 +15,7 @@ use warren_queue::{
     ArchiveRules, DeadLetter, DedupCache, ExchangeDedup, GroupRules, KeyCompaction, Kind, Overflow, Priorities,
     QueueDedup, RetentionMode, Retry, Returns, Rules, StreamRules,
 };
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// By default, how many values de-duplication remembers.
 const VALUES: u32 = 1_000_000;

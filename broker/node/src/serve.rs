@@ -26,9 +26,9 @@ use warren_http_client::model::Resources;
 use warren_http_server::{ControlSocket, ProcessEnd, Server};
 use warren_membership::{MembershipError, invariant_checks};
 use warren_mqtt_state::MqttState;
-use warren_replication::types::Moment;
 use warren_shard::step::Input;
 use warren_trust::Trust;
+use warren_types::Moment;
 
 use crate::assembly::assemble;
 use crate::events::{self, CatalogEvents, PeerEvents};

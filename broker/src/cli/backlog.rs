@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 use warren_http_client::model::{ChosenMessages, Diagnosis, MessagePage, MessagesRemoved, QueuedMessage};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::Client;
 use super::{CliError, output};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use chrono::DateTime;
 use indicatif::{ProgressBar, ProgressStyle};
 use warren_backup_files::{self as backup, Scope, Summary, Unread};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target};
 use super::removal::{Consent, Item};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use warren_config::{Period, Size};
 use warren_http_client::model::{BalanceView, DecommissionRequest, DecommissionRow, DrainView, resolve_node};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, ClientError, encode};
 use super::removal::{Consent, Item, field, rows};

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::Value;
 use warren_http_client::model::{EXPORT_WARNINGS, ExportWarning, Imported, Remark};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, ClientError, encode};
 use super::removal::{Consent, Item};

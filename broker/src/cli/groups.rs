@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_http_client::model::{ConsumerGroup, GroupPartition, GroupReset, OffsetChange, ResetTarget};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, encode};
 use super::removal::{Consent, Item};

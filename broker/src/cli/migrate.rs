@@ -16,7 +16,7 @@ use warren_http_client::model::ClusterView;
 use warren_migrate::{
     self as migrate, Definitions, Import, Journal, Move, Problems, Progress, QueueCount, Task, Verdict,
 };
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target, text_or_file, uri};
 use super::definitions::print_notes;

@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use warren_amqp::uri::Uri;
 use warren_migrate::MigrateError;
 use warren_migrate::kafka::{Address, Event, Migration, Pattern, Selection, Status};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_http_client::model::{MqttDeleted, MqttRetained, MqttSession, MqttSubscription};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, Client, encode};
 use super::removal::{Consent, Item};

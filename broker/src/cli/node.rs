@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use warren_config::Period;
 use warren_http_client::model::{ClusterView, DrainView, QueueRow, resolve_node};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, Client, encode};
 use super::removal::{Consent, Item};

@@ -14,7 +14,7 @@ use warren_http_client::model::{
 };
 use warren_policy::QueueType;
 use warren_policy_file::{self as policy, Nodes, PolicyFile, PolicyFileError};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, ClientError, Target, encode};
 use super::removal::{Consent, Item, Question};

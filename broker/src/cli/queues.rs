@@ -9,7 +9,7 @@ use clap::Subcommand;
 use serde_json::Value;
 use warren_config::Period;
 use warren_http_client::model::{LagRow, QueueAction, QueueRow, RedriveOrder, RedriveRow};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target, encode};
 use super::removal::{Consent, Item, field, message_count};

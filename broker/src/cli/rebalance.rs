@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use warren_config::{Period, Size};
 use warren_http_client::model::{BalanceView, MoveRow, QueueRow, RebalanceRequest, RebalanceRow, RebalanceState};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, ClientError, encode};
 use super::{CliError, output};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use rustix::process::{Gid, Uid};
 use warren_catalog::recovery::{Copy, Kept};
-use warren_replication::plural;
 use warren_store::Preview;
+use warren_types::plural;
 
 use super::server::Settings;
 use super::{CliError, output};

@@ -6,7 +6,7 @@ use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 
 use clap::builder::FalseyValueParser;
 use serde_json::Value;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, ClientError};
 use super::{CliError, output};

@@ -7,7 +7,7 @@ use serde::Serialize;
 use warren_backup_files::{
     Files, Gap, Manifest, Originals, Past, QueueOutcome, Redirected, Restore, Scope, Shortfalls, Source, Unread,
 };
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::backup::{bar, moment};
 use super::client::{Client, Target};

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use warren_amqp::uri::Uri;
 use warren_http_client::model::LinkRow;
 use warren_links::SHOVEL;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target, text_or_file};
 use super::removal::Consent;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use warren_http_client::model::SitesView;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, Client, encode};
 use super::{CliError, output};

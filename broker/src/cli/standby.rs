@@ -8,7 +8,7 @@ use clap::Subcommand;
 use serde_json::json;
 use warren_config::Secret;
 use warren_http_client::model::{Follow, Role, SiteAccess, StandbyLag, StandbyView};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, Client, secret_file};
 use super::removal::{Consent, Item, rows};

@@ -7,7 +7,7 @@ use warren_http_client::model::{
     ArchiveProof, ArchiveView, BalanceView, ClusterView, DiskPin, ImbalanceRow, LinkRow, NodeRow, PinnedQueue,
     RebalanceState,
 };
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, ClientError, Target};
 use super::{CliError, decommission, output, rebalance, shovel};

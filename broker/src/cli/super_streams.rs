@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::{Map, Value, json};
 use warren_http_client::model::SuperStreamRow;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Ask, Client, encode};
 use super::error::ValueError;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use warren_http_client::model::{ReplicaDifference, ReplicaVerdict, VerifiedQueue, VerifyRequest};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::client::{Client, Target};
 use super::{CliError, output};

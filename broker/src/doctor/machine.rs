@@ -4,7 +4,7 @@ use procfs::process::{LimitValue, Process};
 use warren_broker::process::descriptors::{self, Shares};
 use warren_config::{Config, Share};
 use warren_node::OversizedLimit;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::Finding;
 use crate::cli::bytes;

@@ -9,8 +9,8 @@ use procfs::process::{FDTarget, all_processes};
 use warren_config::{Config, Secret};
 use warren_http_client::model::HealthView;
 use warren_http_client::{Client, ClientError, Target};
-use warren_replication::plural;
 use warren_sockets::{bind_tcp, bind_udp};
+use warren_types::plural;
 
 use super::Finding;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use warren_client_layer::tls;
 use warren_config::{Config, TlsConfig};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::{Finding, Grade};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use warren_policy::{Archiving, QueueType};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::policies::Policies;
 use super::value::Value;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas};
-use warren_replication::plural;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::plural;
+use warren_types::{NodeId, QueueId};
 
 use super::arguments::group_size;
 use super::balance::current_replicas;

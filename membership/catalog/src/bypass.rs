@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_policy::{MinInSync, SlowReplicas};
-use warren_replication::types::{Assignment, NodeId, Process};
+use warren_types::{Assignment, NodeId, Process};
 
 use super::health::Impairment;
 use super::impairments::Impairments;

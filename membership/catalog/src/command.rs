@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Group, Policy};
-use warren_replication::types::{Damage, Epoch, LogEnd, Member, NodeId, Offset, Process, QueueId, Version};
+use warren_types::{Damage, Epoch, LogEnd, Member, NodeId, Offset, Process, QueueId, Version};
 
 use super::balance::Balance;
 use super::kinds::ExchangeKind;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use crate::health::Impairment;
 use crate::reach::Reach;

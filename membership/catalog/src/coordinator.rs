@@ -2,7 +2,7 @@
 //! transactions. Its leader's node is the coordinator. It belongs to a reserved internal exchange, so it is
 //! placed by the policies and deleted with the virtual host, and clients cannot address it.
 
-use warren_replication::types::{Process, QueueId};
+use warren_types::{Process, QueueId};
 
 use super::State;
 use super::command::{DeclareExchange, Owner};

@@ -1,6 +1,6 @@
 //! Records the user who created each queue. The name is only shown: it grants nothing, and outlives its user.
 
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::command::Command;
 use super::outcome::{Change, Outcome};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::State;
 use super::kinds::ExchangeKind;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_policy::{Clients, FailBack, Group, PrimaryBackup};
-use warren_replication::plural;
-use warren_replication::types::{Epoch, NodeId, Process, QueueId};
+use warren_types::plural;
+use warren_types::{Epoch, NodeId, Process, QueueId};
 
 use super::State;
 use super::command::Command;

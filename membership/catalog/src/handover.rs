@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use warren_policy::{Group, Placement};
-use warren_replication::types::{Epoch, NodeId, Process, QueueId};
+use warren_types::{Epoch, NodeId, Process, QueueId};
 
 use super::balance::{Conditions, Planner, Scope, Weights};
 use super::command::Command;

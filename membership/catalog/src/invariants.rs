@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::queues::Index;
 use super::topology::{Destination, Vhost};

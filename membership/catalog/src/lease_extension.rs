@@ -1,8 +1,8 @@
 //! Lengthens leases while the cluster is slow, and shortens them afterwards (§6.7). Times are in microseconds.
 
 use warren_replication::lease::{self, LeaseExtension};
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::Moment;
+use warren_types::Moment;
+use warren_types::mutation::{self, Mutation};
 
 use crate::{Capability, Change, Command, Outcome, State};
 

@@ -39,7 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::Group;
-use warren_replication::types::{Member, NodeId, Process, QueueId};
+use warren_types::{Member, NodeId, Process, QueueId};
 
 mod apply;
 mod archiving;
@@ -136,7 +136,7 @@ pub use unclean::{Takeover, unclean_elections};
 pub use users::{InvalidTopicPermission, Permissions, TopicPermissions, User, Verb};
 pub use value::{Arguments, Value};
 pub use version::VERSION;
-pub use warren_replication::capability::Capability;
+pub use warren_types::capability::Capability;
 
 /// Debug builds check the invariants after each command while there are at most this many queues.
 const CHECKED_QUEUES: usize = 50;

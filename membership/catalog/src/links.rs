@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use warren_policy::{Limits, Link, Overflow, Policy, QueueType};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::arguments;
 use super::command::DeclareQueue;

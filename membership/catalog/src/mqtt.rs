@@ -2,7 +2,7 @@
 //! belongs to a reserved internal exchange, so it is placed by the policies and deleted with the virtual host. Nothing is
 //! routed to it, and clients cannot address it.
 
-use warren_replication::types::{Process, QueueId};
+use warren_types::{Process, QueueId};
 
 use super::State;
 use super::command::{DeclareQueue, Owner};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::plural;
-use warren_replication::types::{Assignment, Damage, Member, NodeId, Process, QueueId};
+use warren_types::plural;
+use warren_types::{Assignment, Damage, Member, NodeId, Process, QueueId};
 
 use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;

@@ -1,7 +1,7 @@
 //! The results of an accepted command: its outcome for the proposer, and its changes for observers.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Boot, Incarnation, NodeId, QueueId};
+use warren_types::{Boot, Incarnation, NodeId, QueueId};
 
 use super::topology::Destination;
 use super::value::Arguments;

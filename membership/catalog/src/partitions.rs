@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{GroupKey, Link, Placement, QueueType};
-use warren_replication::types::{Epoch, Incarnation, Member, Process, QueueId, Version};
+use warren_types::{Epoch, Incarnation, Member, Process, QueueId, Version};
 
 use super::command::{DeclareQueue, Owner};
 use super::outcome::{Change, Outcome};

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use warren_policy::{Leaders, Placement, Plan, Replicas};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 /// A node as placement sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

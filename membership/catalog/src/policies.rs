@@ -8,7 +8,7 @@ use warren_policy::{
     Clients, Group, Leaders, Link, Matching, MinInSync, Mode, Placement, Plan, Policy, PrimaryBackup, QueueType,
     Replicas, SlowReplicas,
 };
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::arguments;
 use super::assigned::is_assignable;

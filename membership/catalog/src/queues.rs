@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Leaders, Placement, Plan, QueueType, Replicas, Synchronization};
-use warren_replication::types::{Assignment, Epoch, Member, NodeId, Process, QueueId, Version};
+use warren_types::{Assignment, Epoch, Member, NodeId, Process, QueueId, Version};
 
 use super::arguments;
 use super::command::{DeclareExchange, DeclareQueue, Owner};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use warren_policy::Group;
-use warren_replication::types::{Assignment, Member, NodeId, Process};
+use warren_types::{Assignment, Member, NodeId, Process};
 
 use super::State;
 use super::command::Command;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{Boot, Incarnation, Member, NodeId, Process, QueueId};
+use warren_types::{Boot, Incarnation, Member, NodeId, Process, QueueId};
 
 use super::policies::Policies;
 use super::queues::Queue;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::State;
 use super::command::Command;

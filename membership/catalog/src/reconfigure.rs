@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::State;
 use super::command::Command;

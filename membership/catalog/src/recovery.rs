@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{Epoch, Incarnation, Member, QueueId};
+use warren_types::{Epoch, Incarnation, Member, QueueId};
 
 use super::State;
 use super::version::VERSION;

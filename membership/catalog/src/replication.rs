@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
 
 use super::bypass::Bypass;
 use super::outcome::{Change, Outcome};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::State;
 

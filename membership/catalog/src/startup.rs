@@ -4,8 +4,8 @@
 //! delete the moved replica. Every state that an earlier process acted on precedes this process's registration, so the
 //! node ignores all states before that.
 
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::Process;
+use warren_types::Process;
+use warren_types::mutation::{self, Mutation};
 
 use crate::{Change, State};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_policy::Synchronization;
-use warren_replication::types::{Assignment, Member, NodeId, Process, QueueId};
+use warren_types::{Assignment, Member, NodeId, Process, QueueId};
 
 use super::State;
 use super::nodes::Node;

@@ -10,7 +10,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::command::{Bind, DeclareExchange, DeclareQueue, DestinationName};
 use super::kinds::ExchangeKind;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::arguments;
 use super::command::DeclareExchange;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::Group;
-use warren_replication::types::{Assignment, Epoch, Lag, LogEnd, Member, NodeId, Offset, Process, QueueId};
+use warren_types::{Assignment, Epoch, Lag, LogEnd, Member, NodeId, Offset, Process, QueueId};
 
 use super::command::Command;
 use super::nodes::Node;

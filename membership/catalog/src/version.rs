@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use warren_policy::Policy;
-use warren_replication::capability::{FORMAT_3, FORMAT_4, FORMAT_6};
-use warren_replication::types::{Epoch, Member, QueueId};
+use warren_types::capability::{FORMAT_3, FORMAT_4, FORMAT_6};
+use warren_types::{Epoch, Member, QueueId};
 
 use super::balance::Balancing;
 use super::command::Command;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 use warren_peer::catalog::Nothing;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::clock;
 use crate::config::TICK;

@@ -3,8 +3,8 @@
 //! Time that jumps ahead expires messages, and so does the correction of a time that was behind. The decision therefore
 //! prefers the earliest clock that is not provably wrong, and a clock is wrong if it is before a time that has passed.
 
-use warren_replication::plural;
-use warren_replication::types::CLOCK_TOLERANCE;
+use warren_types::CLOCK_TOLERANCE;
+use warren_types::plural;
 
 /// Two clocks agree if they differ by at most this many microseconds.
 const TOLERANCE: u64 = CLOCK_TOLERANCE * 1_000;

@@ -3,8 +3,8 @@
 
 use chitchat::transport::ChannelTransport;
 use warren_catalog::balance::Weight;
-use warren_replication::types::QueueId;
 use warren_trust::Trust;
+use warren_types::QueueId;
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use warren_catalog::State;
 use warren_catalog::health::{Finding, Impairment, Path, Port, Symptom};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::Observation;
 use crate::core::Core;

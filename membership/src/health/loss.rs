@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_catalog::health::Monitor;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 const SAMPLES_PER_SECOND: usize = (1_000_000 / Monitor::PERIOD) as usize;
 /// A path is lossy if, within this many seconds, [`LOSSY_SECONDS`] had a loss and [`LOST`] responses are missing.

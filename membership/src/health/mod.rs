@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use warren_catalog::health::{
     Assessment, MAX_LEASE_GAP, Monitor, Path, Report, SchedulingDelay, explained_observations,
 };
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;

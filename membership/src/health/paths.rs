@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 use warren_catalog::health::Path;
 use warren_peer::catalog::Payload;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::gauge::Gauge;
 use crate::clock;

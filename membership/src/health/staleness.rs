@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::PERIOD;
 

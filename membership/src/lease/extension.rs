@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use warren_catalog::Command;
 use warren_catalog::lease_extension::Regulator;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::clock;
 use crate::config::TICK;

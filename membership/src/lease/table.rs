@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use warren_replication::lease;
-use warren_replication::types::{Boot, Member, Moment, Process};
+use warren_types::{Boot, Member, Moment, Process};
 
 use crate::clock;
 use crate::delays::MAX_ALLOWANCE;
@@ -170,7 +170,7 @@ impl LeaseTable {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_replication::types::{Incarnation, NodeId};
+    use warren_types::{Incarnation, NodeId};
 
     use super::*;
 

@@ -102,7 +102,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use openraft::CommittedLeaderId;
-    use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Process};
 
     use super::super::Batch;
     use super::*;

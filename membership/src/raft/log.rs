@@ -14,8 +14,8 @@ use rocksdb::{ColumnFamily, DB, Direction, IteratorMode, WriteBatch, WriteOption
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use warren_replication::types::NodeId;
 use warren_store::Database;
+use warren_types::NodeId;
 
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
 

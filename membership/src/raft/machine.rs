@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
 use warren_replication::lease::LeaseExtension;
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::history::History;
 use super::snapshots::{Snapshots, pack, unpack};
@@ -293,7 +293,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation, NodeId};
+    use warren_types::{Boot, Incarnation, NodeId};
 
     use super::*;
 

@@ -13,7 +13,7 @@ use openraft::raft::{
 use openraft::{AnyError, BasicNode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::TypeConfig;
 use crate::core::Core;

@@ -11,8 +11,8 @@ use openraft::{CommittedLeaderId, RaftSnapshotBuilder};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use warren_catalog::State;
-use warren_replication::types::Process;
 use warren_trust::Trust;
+use warren_types::Process;
 
 use super::log::Log;
 use super::machine::Machine;

@@ -9,9 +9,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 use warren_catalog::{Change, Command, DeclareQueue, Outcome, Owner, State};
 use warren_membership::{Membership, MembershipConfig, MembershipError, Observer, ProposeError, RaftRole, Timing};
-use warren_replication::types::{Assignment, Process, QueueId};
 use warren_store::{Database, Options};
 use warren_trust::Trust;
+use warren_types::{Assignment, Process, QueueId};
 
 /// The timeout for any step, on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,8 +16,8 @@ use warren_membership::{
 };
 use warren_peer::catalog::catalog_client::CatalogClient;
 use warren_peer::catalog::{Header, Payload};
-use warren_replication::types::{Moment, QueueId};
 use warren_trust::Trust;
+use warren_types::{Moment, QueueId};
 
 use crate::cluster::{Cluster, Node, TIMEOUT, config, eventually, vhost};
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::OnceCell;
 use warren_memory::Reservation;
 use warren_replication::archive::WriterId;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::object::Block;
 use crate::{BucketError, EntriesKey};

@@ -8,7 +8,7 @@
 use std::fmt;
 
 use warren_replication::archive::{ArchivedCheckpoint, WriterId};
-use warren_replication::types::{Epoch, Index, Position, QueueId};
+use warren_types::{Epoch, Index, Position, QueueId};
 
 /// The directory of everything that a cluster writes.
 #[must_use]

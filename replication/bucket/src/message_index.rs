@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use warren_replication::archive::Run;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::object::Block;
 use crate::{Bucket, BucketError, EntriesKey};

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use warren_buffer::{SHARE_FROM, crc32c, crc32c_of_parts};
 use warren_replication::archive::{Change, WriterId};
 use warren_replication::record::{self, RecordError};
-use warren_replication::types::{Index, Position, QueueId};
+use warren_types::{Index, Position, QueueId};
 
 use crate::EntriesKey;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_buffer::crc32c;
 use warren_replication::archive::{ArchivedCheckpoint, WriterId};
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::{Bucket, BucketError, CheckpointKey, EntriesKey, Object, blocking, keys};
 

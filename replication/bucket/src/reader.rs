@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use warren_memory::Pool;
 use warren_replication::archive::Run;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::cache::{self, Cache, Chunk, Log};
 use crate::object::{Block, take_entry};

@@ -12,7 +12,7 @@ use warren_queue_messages::{
     Closing, ConsumeOutcome, Delivery, NamedAnswer, NamedRequest, QueueMessage, ToEntry, ToLeader,
 };
 use warren_replication::message::{MirrorMessage, SettleReason};
-use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Version};
+use warren_types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Version};
 
 use crate::link::{self as wire, queue_message::Kind, settle::Reason};
 use crate::table::{Packer, Table, Unpacker};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_queue_messages::{ReadFrom, Reading, StreamFilter, Subscriber};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::link::{self as wire, reading::From as WireFrom};
 use crate::messages::MessageError;

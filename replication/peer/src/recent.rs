@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_queue_messages::{QueueMessage, ToEntry};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::messages::MessageError;
 use crate::table::{Rows, Table};

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use warren_message::{EncodedEnvelope, Message};
 use warren_queue_messages::ConsumerKey;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::messages::MessageError;
 

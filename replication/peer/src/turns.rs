@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::link::{self as wire, Attachment, Direct, Turn, queue_message::Kind};
 use crate::messages::{self, MessageError, frequent};

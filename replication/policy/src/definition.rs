@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::Durability;
+use warren_types::Durability;
 
 use super::distribution::Distribution;
 use super::keys::policy_key;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Durability, Lag};
+use warren_types::{Durability, Lag};
 
 mod archiving;
 mod counts;

@@ -1,7 +1,7 @@
 //! The plan of a queue: the settings that result from its policy, and their explanation for operators.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Durability, Lag, Span};
+use warren_types::{Durability, Lag, Span};
 
 use crate::{Leaders, Limits, MinInSync, Mirror, Replicas, Synchronization};
 

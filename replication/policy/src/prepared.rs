@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::PolicyError;
 use super::limits::{LimitsSource, Millis, Overflow};

@@ -1,7 +1,7 @@
 //! The policy keys `delayed-retry-…`, which delay the redelivery of messages that a client has returned.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::Span;
+use warren_types::Span;
 
 use super::{QueueType, keys};
 

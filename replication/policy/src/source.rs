@@ -1,7 +1,7 @@
 //! A policy as written in the policy file.
 
 use serde::Deserialize;
-use warren_replication::types::Durability;
+use warren_types::Durability;
 
 use super::counts::{MinInSyncSource, ReplicasSource};
 use super::definition::Definition;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::capability::Capability;
+use warren_types::capability::Capability;
 
 use super::{
     ApplyTo, Archiving, DelayedRetry, Distribution, Limits, Link, Matching, Mode, Policy, Prepared, Sites, SlowReplicas,

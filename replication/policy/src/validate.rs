@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::Lag;
+use warren_types::Lag;
 
 use super::definition::{self, Definition, PolicySettings};
 use super::distribution::Distribution;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Offset, Process};
 use warren_selector::Selector;
+use warren_types::{Offset, Process};
 
 /// Identifies a consumer by its entry node's process, and its connection, channel and number there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::consumer::StreamFilter;
 

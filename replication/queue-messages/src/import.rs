@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 /// The next part of a log that a stream copies. It takes effect only if the stream ends at `expected` and has nothing but
 /// parts of the same `source`, so a repeated or concurrent import cannot duplicate or displace a message.

@@ -10,7 +10,7 @@ mod to_entry;
 mod to_leader;
 
 use warren_replication::message::MirrorMessage;
-use warren_replication::types::Epoch;
+use warren_types::Epoch;
 
 pub use consumer::{
     ClaimedMessage, ConsumerKey, ConsumerSpec, Declined, Flow, ReadFrom, Reading, Share, Standing, StreamFilter,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::{Part, Producer};
 use warren_replication::positions::{Author, StoredPosition};
 use warren_replication::producers::Verdict;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::fetch::Bounds;
 use crate::import::Import;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Confirm, Epoch, Offset, Session, Version};
+use warren_types::{Confirm, Epoch, Offset, Session, Version};
 
 use crate::consumer::{ConsumerKey, Standing};
 use crate::fetch::Fetched;

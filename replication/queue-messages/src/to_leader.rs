@@ -5,7 +5,7 @@ use warren_message::Message;
 use warren_message::block::Block;
 use warren_replication::message::SettleReason;
 use warren_replication::step::PublishedBlock;
-use warren_replication::types::{NodeId, Offset, Session};
+use warren_types::{NodeId, Offset, Session};
 
 use crate::consumer::{ClaimedMessage, ConsumerKey, ConsumerSpec, Declined, Flow, Share};
 use crate::fetch::Fetch;

@@ -1,10 +1,10 @@
 //! The stored form of an archive, in log entries and in checkpoints.
 
 use bytes::{BufMut, BytesMut};
+use warren_types::Index;
 
 use super::{Archive, ArchivedCheckpoint, LocalPart, Run, WriterId};
 use crate::codec::{Malformed, Reader, Writer};
-use crate::types::Index;
 
 impl Archive {
     pub(crate) fn encode(&self, out: &mut BytesMut) {

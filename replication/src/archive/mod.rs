@@ -7,10 +7,10 @@ mod replay;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use warren_types::{Index, Offset, Position};
 
 use crate::notes::Note;
 use crate::record::{Entry, Record};
-use crate::types::{Index, Offset, Position};
 
 pub use replay::Replay;
 

@@ -1,11 +1,11 @@
 //! Derives a queue's past state from an archived checkpoint and the entries after it.
 
 use bytes::Bytes;
+use warren_types::QueueId;
 
 use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::queue_state::QueueState;
 use crate::record::Entry;
-use crate::types::QueueId;
 
 /// A queue's state while archived entries are applied to it. The default is the state before the first entry.
 #[derive(Debug, Default)]

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use warren_types::Epoch;
 
 use super::*;
 use crate::codec::Reader;
-use crate::types::Epoch;
 
 /// An archive, and its uploads with their sizes in bytes.
 fn archives() -> impl Strategy<Value = (Archive, Vec<(Run, u64)>)> {

@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use warren_message::{Message, Sender};
+use warren_types::{MAX_CLOCK_SKEW, Moment, Offset, Session, is_ahead};
 
 use super::Leader;
 use crate::record::{self, Edit};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Terms};
-use crate::types::{MAX_CLOCK_SKEW, Moment, Offset, Session, is_ahead};
 
 /// The offset of a message in the original stream.
 fn offset_of(sender: &Sender) -> Option<u64> {

@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
+use warren_types::Offset;
+use warren_types::mutation::{self, Mutation};
+
 use super::Leader;
 use crate::counters::{Counters, EngineCounters};
-use crate::mutation::{self, Mutation};
 use crate::notes::{Note, Notes};
 use crate::record::Record;
 use crate::replica_state::ReplicaState;
-use crate::types::Offset;
 
 /// The number of offsets in the log that are not known to be settled.
 fn unsettled(state: &ReplicaState) -> u64 {

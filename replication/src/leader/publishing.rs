@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use warren_message::{Message, MessageState, Origin, Producer, Sender};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Confirm, Offset, Session, SessionKind};
 
 use super::Leader;
 use crate::exit::Exit;
 use crate::keys::{self, Key};
-use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::producers::Verdict;
 use crate::record;
 use crate::replica_state::ReplicaState;
 use crate::session::{Sequence, Taken};
 use crate::step::{Action, PublishedBlock, Terms};
-use crate::types::{Confirm, Offset, Session, SessionKind};
 
 impl Terms {
     /// Reserves room for the `nth` message. If the message is refused, returns whether it is kept for dead-lettering.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Index, Member, Moment};
+
 use super::Leader;
 use crate::isr::Members;
-use crate::mutation::{self, Mutation};
 use crate::progress::{Phase, Progress};
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
-use crate::types::{Assignment, Index, Member, Moment};
 
 /// The lag at which a mirror is overdue, in microseconds.
 fn timeout(mirror: &Progress, state: &ReplicaState) -> u64 {

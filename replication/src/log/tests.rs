@@ -1,10 +1,10 @@
 use bytes::BytesMut;
+use warren_types::{Boot, Epoch, Incarnation, NodeId, Process};
 
 use super::*;
 use crate::codec::Reader;
 use crate::marks::MAX_MARKS;
 use crate::record::Record;
-use crate::types::{Boot, Epoch, Incarnation, NodeId, Process};
 
 impl Log {
     /// Drops marks, as a long log does, so that simulated replicas locate offsets differently.

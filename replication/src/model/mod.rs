@@ -16,11 +16,11 @@ use std::time::Instant;
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-use crate::mutation::Mutation;
 use crate::sim::violation::Kind;
 use bound::Bound;
 use state::{Guarantee, State};
 use steps::Step;
+use warren_types::mutation::Mutation;
 
 /// The protocol within a bound, with or without a broken rule.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Model for Protocol {
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
         // The mutation is set per thread, and the checker has several threads.
-        crate::mutation::set(self.mutation);
+        warren_types::mutation::set(self.mutation);
         state.take(&self.bound, &step)
     }
 

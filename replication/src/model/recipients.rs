@@ -5,10 +5,10 @@
 //! and any further prefix. A deposed leader is one that takes no more `Commit` steps.
 
 use stateright::{Checker, HasDiscoveries, Model, Property};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Boot, Incarnation, Index, NodeId, Process};
 
-use crate::mutation::{self, Mutation};
 use crate::recipients::{Recipients, Recorder};
-use crate::types::{Boot, Incarnation, Index, NodeId, Process};
 
 /// The maximum number of notes in the log.
 const NOTES: usize = 3;

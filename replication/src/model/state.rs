@@ -14,6 +14,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use warren_types::{Assignment, Clock, Epoch, Incarnation, Lag, LogEnd, Member, Moment, Process, QueueId};
+
 use super::bound::Bound;
 use crate::message::MirrorMessage;
 use crate::recovery::Recovery;
@@ -23,7 +25,6 @@ use crate::sim::catalog::Catalog;
 use crate::sim::disk::Disk;
 use crate::sim::oracle::{Allowed, Oracle};
 use crate::step::Event;
-use crate::types::{Assignment, Clock, Epoch, Incarnation, Lag, LogEnd, Member, Moment, Process, QueueId};
 
 pub(super) const QUEUE: QueueId = QueueId(7);
 

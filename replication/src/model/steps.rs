@@ -13,8 +13,8 @@ use crate::sim::disk::Disk;
 use crate::sim::oracle::Allowed;
 use crate::sim::publisher::body;
 use crate::step::{Action, Conflict, Event, Proposal};
-use crate::types::{Boot, Clock, Epoch, Incarnation, LogEnd, NodeId, Offset, Process, Session};
 use warren_message::Message;
+use warren_types::{Boot, Clock, Epoch, Incarnation, LogEnd, NodeId, Offset, Process, Session};
 
 /// One step. The loss of a message needs none: the message never arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]

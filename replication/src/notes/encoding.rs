@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use warren_message::Annotation;
+use warren_types::Offset;
 
 use super::{Exemption, Idle, Note, Notes, Purge, Usage};
 use crate::archive::Archive;
@@ -11,7 +12,6 @@ use crate::positions::{Author, Role, StoredPosition};
 use crate::producers::ProducerState;
 use crate::ranges::{self, RangeSet};
 use crate::recipients::Recipients;
-use crate::types::Offset;
 
 const PAUSED: u8 = 1;
 const MOVED_BACK: u8 = 2;

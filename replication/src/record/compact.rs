@@ -9,11 +9,11 @@ use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_message::{Message, block};
+use warren_types::Offset;
 
 use super::{Entry, FIXED, Head, KIND, RecordError, check, messages};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::ranges::RangeSet;
-use crate::types::Offset;
 
 /// Decodes the runs of messages that remain in a compacted entry. Also returns the byte position after them.
 pub(super) fn remaining_runs(
@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
     use crate::record::{Layout, Record, offsets, position, time, weights};
-    use crate::types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session};
+    use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Position, Process, Session};
 
     fn entry(bodies: &[usize]) -> Bytes {
         entry_in(Layout::Table, bodies)

@@ -3,13 +3,13 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use warren_message::RemoteQueue;
+use warren_types::{Index, Offset, Process, Session};
 
 use crate::codec::{Malformed, Reader, Sender, Writer};
 use crate::keys::Key;
 use crate::message::SettleReason;
 use crate::notes::Note;
 use crate::reserved::{put_site, site};
-use crate::types::{Index, Offset, Process, Session};
 
 /// One record of an entry (§3). Idempotent: a settle or return of an offset
 /// that is not live does nothing.

@@ -5,11 +5,11 @@
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_types::{Index, Position};
 
 use super::kinds::MERGED;
 use super::{Entry, FIXED, Head, KIND, LENGTH, Layout, Record, RecordError, with_checksum};
 use crate::codec::{Malformed, Reader, Writer};
-use crate::types::{Index, Position};
 
 /// The facts that a merged entry keeps about its run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
     use crate::record::{gone, messages, offsets, verify, weights};
-    use crate::types::{Epoch, Offset};
+    use warren_types::{Epoch, Offset};
 
     fn entry(epoch: u64, index: u64, offsets: Range<u64>) -> Entry {
         Entry {

@@ -29,10 +29,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use warren_message::block::{self, Block, Row};
 use warren_message::{Codec, Message};
+use warren_types::{Epoch, Index, Offset, Position};
 
 use crate::codec::{Malformed, Reader};
 use crate::notes::Note;
-use crate::types::{Epoch, Index, Offset, Position};
 pub use compact::{Edit, compact, edit, gone, is_same};
 pub use kinds::Record;
 pub(crate) use kinds::{push_run, push_runs};

@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 use warren_message::{Envelope, RemoteQueue};
+use warren_types::{Boot, Incarnation, NodeId, Process, Session};
 
 use super::*;
 use crate::message::SettleReason;
 use crate::ranges::RangeSet;
-use crate::types::{Boot, Incarnation, NodeId, Process, Session};
 
 fn session(channel: u16) -> Session {
     let process = Process { node: NodeId(1), incarnation: Incarnation(2), boot: Boot(3) };

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Clock, Index, Offset};
 
 use super::Replica;
 use crate::archive::{Archive, ArchivedCheckpoint, Change, LocalLimit, Run};
 use crate::checkpoint;
-use crate::mutation::{self, Mutation};
 use crate::notes::Note;
 use crate::step::{Action, Proposal};
-use crate::types::{Clock, Index, Offset};
 
 /// This many entries are uploaded even if no restore needs them, because replicas release only archived entries.
 const MAX_IDLE_ENTRIES: u64 = 4096;

@@ -4,15 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version};
 
 use super::{Replica, Role};
-use crate::mutation::{self, Mutation};
 use crate::positions::StoredPosition;
 use crate::producers::Producers;
 use crate::queue_state::QueueState;
 use crate::record::Record;
 use crate::settings::TableLimits;
-use crate::types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version};
 
 /// The state of a mirror, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use warren_types::{Clock, Damage, Index, Position};
+
 use super::Replica;
 use crate::archive::Run;
 use crate::log::position_in;
 use crate::step::Action;
-use crate::types::{Clock, Damage, Index, Position};
 
 /// The log that a replica expected its store to hold at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

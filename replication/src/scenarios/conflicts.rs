@@ -1,7 +1,8 @@
 //! Scenarios in which the leader lacks entries that a mirror has (§5.2).
 
+use warren_types::Damage;
+
 use super::*;
-use crate::types::Damage;
 
 /// The entry with which the leader of epoch 2 replaces this index.
 fn start(index: u64) -> Bytes {

@@ -1,11 +1,11 @@
 //! Detection and repair of unreadable entries (§5.4).
 
 use warren_message::{Envelope, Part, Transactional};
+use warren_types::Damage;
 
 use super::*;
 use crate::notes::Note;
 use crate::record::Layout;
-use crate::types::Damage;
 
 /// An entry with a bit flipped.
 fn flipped(entry: &Bytes) -> Bytes {

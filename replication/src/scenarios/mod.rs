@@ -24,12 +24,12 @@ use crate::message::{MirrorMessage, SettleReason, UncleanReset};
 use crate::record::{self, Entry, Layout, Record, push_run};
 use crate::replica::MirrorState;
 use crate::step::{Action, Committed, Conflict, Event, Proposal, Terms, Write};
-use crate::types::{
+use crate::{Recovery, Replica, Settings};
+use warren_message::{Message, Origin, RemoteQueue, Sender};
+use warren_types::{
     Assignment, Boot, Clock, Confirm, Epoch, Incarnation, Index, Moment, NodeId, Offset, Position, Process, QueueId,
     Session, SessionKind, Version,
 };
-use crate::{Recovery, Replica, Settings};
-use warren_message::{Message, Origin, RemoteQueue, Sender};
 
 const A: u64 = 1;
 const B: u64 = 2;

@@ -1,7 +1,8 @@
 //! Memory plans: the meaning of a replica's reports, and when they count (§5.7).
 
+use warren_types::{Assignment, Damage, Durability};
+
 use super::*;
-use crate::types::{Assignment, Damage, Durability};
 
 fn under(durability: Durability, mut event: Event) -> Event {
     if let Event::Assigned(assignment) = &mut event {

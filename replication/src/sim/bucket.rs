@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use warren_history::violation;
+use warren_types::{Index, Offset};
 
 use super::QUEUE;
 use super::disk::Disk;
@@ -13,7 +14,6 @@ use crate::archive::{Archive, ArchivedCheckpoint, Replay, WriterId};
 use crate::queue_state::QueueState;
 use crate::record::{self, Entry};
 use crate::replica::Replica;
-use crate::types::{Index, Offset};
 
 #[derive(Debug, Default)]
 pub(super) struct Bucket {

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::mutation::{self, Mutation};
-use crate::types::{
+use warren_types::mutation::{self, Mutation};
+use warren_types::{
     Assignment, Boot, Damage, Durability, Epoch, Incarnation, Lag, LogEnd, Member, NodeId, Process, Version,
 };
 

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use warren_history::{Rng, violation};
+use warren_types::{Boot, Epoch, Index, QueueId};
 
 use super::QUEUE;
 use super::violation::{Kind, Violation};
@@ -15,7 +16,6 @@ use crate::record;
 use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::step::Write;
-use crate::types::{Boot, Epoch, Index, QueueId};
 
 /// Whether a stored entry is a form of the original one, or a merged entry that includes it.
 pub(super) fn stands_for(stored: &Bytes, original: &Bytes) -> bool {

@@ -1,9 +1,9 @@
 //! Derives random histories from seeds.
 
 use warren_history::Rng;
+use warren_types::{Durability, Lag};
 
 use super::history::{Archiving, Fault, History, Merging, Plan};
-use crate::types::{Durability, Lag};
 
 /// The plans that a test draws its histories from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

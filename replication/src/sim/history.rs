@@ -1,8 +1,7 @@
 //! The complete input of a run. Times are in milliseconds, rates in permille, and nodes count from 0.
 
 use serde::{Deserialize, Serialize};
-
-use crate::types::{Durability, Lag};
+use warren_types::{Durability, Lag};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {

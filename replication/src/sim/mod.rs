@@ -14,10 +14,10 @@ pub(crate) mod publisher;
 pub(crate) mod violation;
 mod world;
 
-use crate::types::QueueId;
 use generator::{Family, generate};
 use history::History;
 use violation::Violation;
+use warren_types::QueueId;
 use world::{RunStats, World};
 
 pub(crate) const QUEUE: QueueId = QueueId(7);

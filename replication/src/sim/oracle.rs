@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use warren_history::violation;
+use warren_types::{Epoch, Index, Lag, Offset, Position, Process, Session};
 
 use super::disk::{Disk, stands_for};
 use super::violation::{Kind, Violation, malformed};
@@ -12,7 +13,6 @@ use crate::queue_state::QueueState;
 use crate::record::{self, Entry, Record};
 use crate::replica::Replica;
 use crate::step::Committed;
-use crate::types::{Epoch, Index, Lag, Offset, Position, Process, Session};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Oracle {

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use warren_history::Rng;
 
 use crate::step::Proposal;
-use crate::types::{Boot, Epoch, Incarnation, NodeId, Process, Session};
 use warren_message::Message;
+use warren_types::{Boot, Epoch, Incarnation, NodeId, Process, Session};
 
 pub(super) struct SimulatedPublisher {
     pub(super) session: Session,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_history::{Rng, violation};
+use warren_types::{Assignment, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
 
 use super::QUEUE;
 use super::bucket::Bucket;
@@ -28,7 +29,6 @@ use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::settings::{Settings, TableLimits};
 use crate::step::{Event, Proposal};
-use crate::types::{Assignment, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Process, Session};
 
 const MILLI: u64 = 1_000;
 /// The number of reports to each node that are kept for redelivery.

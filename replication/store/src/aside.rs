@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use warren_replication::record;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::error::StoreError;
 

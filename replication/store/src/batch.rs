@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rocksdb::{ColumnFamily, WriteBatch};
 use rustc_hash::FxHashMap;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::STAGED_BYTES;
 use crate::database::{LOG, META};

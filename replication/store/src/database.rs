@@ -13,8 +13,8 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
     DBRecoveryMode, ErrorKind, ReadOptions, WaitForCompactOptions,
 };
-use warren_replication::capability;
-use warren_replication::types::{Boot, Incarnation, NodeId};
+use warren_types::capability;
+use warren_types::{Boot, Incarnation, NodeId};
 
 use crate::LogStore;
 use crate::error::{StoreError, is_table_damage};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::identity::ClusterId;
 

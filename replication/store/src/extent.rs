@@ -3,7 +3,7 @@
 //! missing entries are needed.
 
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::error::StoreError;
 

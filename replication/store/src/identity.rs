@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use rocksdb::{DB, WriteBatch, WriteOptions};
-use warren_replication::types::{Boot, Incarnation, NodeId};
+use warren_types::{Boot, Incarnation, NodeId};
 
 use crate::database::{META, RAFT_LOG, RAFT_STATE, column};
 use crate::error::StoreError;

@@ -5,7 +5,7 @@
 //! epoch, its checkpoint, the first index of its log, and the process that acknowledged entries on receipt.
 //! `merged.rs` has the keys of merged entries.
 
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::error::StoreError;
 use crate::merged::MergedRow;

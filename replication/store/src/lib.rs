@@ -51,7 +51,7 @@ pub use snapshot::{QueueSnapshot, StoreSnapshot};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, QueueId};
+use warren_types::{Boot, Epoch, Index, QueueId};
 
 /// Entries of at least this many bytes are [staged](LogStore::stage).
 pub const STAGED_BYTES: usize = 8 << 20;

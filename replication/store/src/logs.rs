@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 use rustc_hash::FxHashMap;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, QueueId};
+use warren_types::{Boot, Epoch, Index, QueueId};
 
 use crate::database::{Database, LOG, META, column};
 use crate::error::{StoreError, is_shortage, is_table_damage};

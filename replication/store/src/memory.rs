@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, QueueId};
+use warren_types::{Boot, Epoch, Index, QueueId};
 
 use crate::error::StoreError;
 use crate::extent::Extent;

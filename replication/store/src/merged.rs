@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use rocksdb::{ColumnFamily, DBRawIterator, ReadOptions, Snapshot};
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 const PREFIX: u8 = b'm';
 

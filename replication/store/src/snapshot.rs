@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::database::Database;
 use crate::error::StoreError;

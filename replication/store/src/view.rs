@@ -9,7 +9,7 @@ use std::ops::{Range, RangeInclusive};
 
 use rocksdb::{ColumnFamily, DB, ReadOptions, Snapshot};
 use warren_replication::recovery::Recovery;
-use warren_replication::types::{Epoch, Index, QueueId};
+use warren_types::{Epoch, Index, QueueId};
 
 use crate::database::{LOG, META, column};
 use crate::error::{StoreError, is_shortage};

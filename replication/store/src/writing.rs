@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::aside::Aside;
 use crate::batch::BatchBuilder;

@@ -27,8 +27,8 @@ use warren_membership::Usage;
 use warren_message::Message;
 use warren_oauth::Tokens;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec};
-use warren_replication::types::{Boot, Confirm, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Input, Local, Refusal, ToChannel};
+use warren_types::{Boot, Confirm, Epoch, Incarnation, NodeId, Offset, Process, QueueId};
 
 pub use node::{Node, Pipe};
 pub use tokens::token;
@@ -323,10 +323,7 @@ impl Queues {
                 } else if if_empty && !queue.ready.is_empty() {
                     Closing::NotEmpty
                 } else {
-                    Closing::Closed {
-                        at: (Epoch(1), warren_replication::types::Version(1)),
-                        messages: queue.ready.len() as u64,
-                    }
+                    Closing::Closed { at: (Epoch(1), warren_types::Version(1)), messages: queue.ready.len() as u64 }
                 };
                 self.tell_channel(connection, channel, ToChannel::Closed { request, closing });
             }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_queue::{FORMAT_3, Kind, Rules};
 use warren_replication::step::Write;
-use warren_replication::types::{Assignment, Clock, Epoch, Moment, QueueId, Version};
 use warren_shard::step::{Effects, Input, QueueInfo, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
+use warren_types::{Assignment, Clock, Epoch, Moment, QueueId, Version};
 
 use crate::PROCESS;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_membership::clock;
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use crate::kernel::{self, HostId, Traffic};
 use crate::node::Node;

@@ -6,9 +6,9 @@ use warren_convert::CODEC;
 use warren_message::{GROUP_HEADER, GroupKey, Message};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, Process, Session};
 use warren_selector::{Dialect, Selector};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Offset, Process, Session};
 
 use super::program::{Content, Operation, VICTIM_CLIENT, Verdict};
 use crate::cluster::{Clients, QUEUE, Requests};

@@ -14,7 +14,7 @@ mod regressions;
 
 use std::fmt::Write;
 
-use warren_replication::mutation::{self, Mutation};
+use warren_types::mutation::{self, Mutation};
 
 use crate::runner::Seeds;
 use play::{Observation, Part, play};

@@ -2,7 +2,7 @@
 
 use warren_history::{Rng, Sparse};
 use warren_queue::{ArchiveRules, FORMAT_6, Kind};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Family, generate};
 use crate::history::{Fault, History, Role};

@@ -2,7 +2,7 @@
 
 use warren_history::Rng;
 use warren_policy::Mode;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::{Family, policies};
 use crate::history::{Fault, History, Limp};

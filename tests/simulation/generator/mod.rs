@@ -6,7 +6,7 @@ mod policies;
 
 use warren_history::{Rng, Sparse};
 use warren_queue::{Kind, Rules};
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use crate::history::{Fault, History, Role, Setting};
 use crate::sites::SITES;

@@ -2,7 +2,7 @@
 
 use warren_history::Rng;
 use warren_policy::{Clients, FailBack, Leaders, MinInSync, Mirror, Mode, PrimaryBackup, Replicas, Synchronization};
-use warren_replication::types::{Durability, Lag, NodeId};
+use warren_types::{Durability, Lag, NodeId};
 
 use super::Family;
 use crate::catalog::name;

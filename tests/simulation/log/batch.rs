@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 use warren_convert::CODEC;
 use warren_message::block::Row;
 use warren_message::{Annotation, Codec, Envelope, Format, Malformed, Message, Origin, VisitKey};
-use warren_replication::types::Offset;
 use warren_selector::Selector;
+use warren_types::Offset;
 
 const SIZE: usize = 5;
 

@@ -9,8 +9,8 @@ use warren_queue_messages::{
     Start, TransactionId,
 };
 use warren_replication::producers::Verdict;
-use warren_replication::types::{Offset, Process, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Offset, Process, Session};
 
 use super::batch::{self, Record};
 use crate::cluster::{MS, NODES, QUEUE, Requests};

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use warren_history::Rng;
 use warren_queue::{FORMAT_3, FORMAT_6, KeyCompaction, Kind, Rules, StreamRules};
 use warren_queue_messages::{Fetch, Isolation, NamedRequest, Start};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::cluster::{Cluster, MS, NODES, QUEUE};
 use crate::runner::Seeds;

@@ -1,7 +1,7 @@
 //! The order and the exclusivity of message groups (§4.11).
 
 use warren_history::violation;
-use warren_replication::types::Epoch;
+use warren_types::Epoch;
 
 use super::QueueFacts;
 use crate::violation::{Kind, Violation};

@@ -11,7 +11,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record::{self, Entry, Record};
-use warren_replication::types::Epoch;
+use warren_types::Epoch;
 
 use crate::rules;
 use crate::violation::{Kind, Violation, malformed};

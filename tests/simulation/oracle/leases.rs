@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use warren_history::violation;
-use warren_replication::types::{Epoch, NodeId};
+use warren_types::{Epoch, NodeId};
 
 use crate::violation::{Kind, Violation};
 

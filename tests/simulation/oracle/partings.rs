@@ -6,7 +6,7 @@ use warren_catalog::Takeover;
 use warren_history::violation;
 use warren_replication::record::{self, Entry};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Epoch, Lag};
+use warren_types::{Epoch, Lag};
 
 use super::history::{Around, History};
 use crate::violation::{Kind, Violation, malformed};

@@ -8,8 +8,8 @@ use warren_history::{Rng, violation};
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Confirm, Offset, Process, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Confirm, Offset, Process, QueueId, Session};
 
 use super::{Kind, Violation};
 use crate::cluster::{NODES, QUEUE, Requests};

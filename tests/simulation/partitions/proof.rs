@@ -1,7 +1,7 @@
 //! Mutation tests of partitioned queues. Each mutation has a stored history in `tests/simulation/partitions/histories`.
 
 use warren_history::{Proof, check_declarations, mutations};
-use warren_replication::mutation::{self, Mutation};
+use warren_types::mutation::{self, Mutation};
 
 use super::history::generate;
 use super::{Kind, run};

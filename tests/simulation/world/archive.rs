@@ -8,9 +8,9 @@ use warren_history::violation;
 use warren_replication::archive::{ArchivedCheckpoint, Change, Run, WriterId};
 use warren_replication::record::{self, Entry};
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Epoch, Index, QueueId};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{ArchiveProgress, Input, ReadRequest};
+use warren_types::{Clock, Epoch, Index, QueueId};
 
 use super::{Event, MS, Node, World};
 use crate::clients;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_catalog::startup::Registration;
 use warren_history::violation;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Boot, Damage, Incarnation, NodeId, Process, QueueId};
 use warren_shard::Shard;
+use warren_types::{Boot, Damage, Incarnation, NodeId, Process, QueueId};
 
 use super::{Event, MS, Up, World};
 use crate::clients::Client;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use warren_replication::types::{Assignment, Boot, Incarnation, Index, Member, NodeId, Process, QueueId};
 use warren_shard::step::Input;
+use warren_types::{Assignment, Boot, Incarnation, Index, Member, NodeId, Process, QueueId};
 
 use super::{Event, MS, World, index};
 use crate::disk::Disk;

@@ -6,7 +6,7 @@ use warren_history::violation;
 use warren_queue::Capability;
 use warren_queue_messages::ReadFrom;
 use warren_replication::replica::Replica;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Event, MS, World};
 use crate::clients::{self, Client};

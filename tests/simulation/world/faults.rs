@@ -1,7 +1,7 @@
 //! Injects the faults of a history (§8). `damage.rs` has those of disks, and `operator.rs` the commands of operators.
 
-use warren_replication::types::{Boot, QueueId};
 use warren_shard::step::Input;
+use warren_types::{Boot, QueueId};
 
 use super::{Event, MS, World, index};
 use crate::disk::Disk;

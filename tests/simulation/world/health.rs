@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_catalog::health::{MAX_LEASE_GAP, Path, Report};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use super::{Event, MS, World};
 use crate::history::Limp;

@@ -1,7 +1,7 @@
 //! How links between nodes come up and break, and when each end learns of it.
 
-use warren_replication::types::NodeId;
 use warren_shard::step::Input;
+use warren_types::NodeId;
 
 use super::{Event, MS, Node, World};
 

@@ -7,11 +7,11 @@ use warren_catalog::Command;
 use warren_catalog::balance::Balance;
 use warren_catalog::health::Impairment;
 use warren_history::violation;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Epoch, Moment, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Epoch, Moment, Process, QueueId};
 
 use super::{Event, LEASE, MS, World};
 use crate::catalog::command;

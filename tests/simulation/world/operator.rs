@@ -3,7 +3,7 @@
 use warren_catalog::Command;
 use warren_catalog::balance::{Balance, QueueMove};
 use warren_policy::{Mirror, Mode, Replicas};
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::World;
 use crate::history::Fault;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use warren_catalog::lease_extension::Regulator;
 use warren_history::Rng;
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Moment, QueueId};
 use warren_shard::Settings;
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, QueueId};
 
 use super::{Counts, Event, LEASE, MS, Node, World};
 use crate::catalog::Catalog;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use warren_history::violation;
 use warren_queue_messages::{QueueMessage, ToEntry};
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Epoch, Moment, NodeId, Offset, Process, QueueId};
 use warren_shard::step::{Deferral, Effects, Input, Obstacle, Outlet, Progress, ToChannel, Transfers};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Clock, Epoch, Moment, NodeId, Offset, Process, QueueId};
 
 use super::{Counts, Event, MS, Node, World};
 use crate::violation::Kind;

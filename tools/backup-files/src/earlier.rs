@@ -81,7 +81,7 @@ mod tests {
     use bytes::BytesMut;
     use warren_broker::storage::backup::Record;
     use warren_message::Message;
-    use warren_replication::types::Offset;
+    use warren_types::Offset;
 
     use super::super::manifest::{FORMAT, Scope};
     use super::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use warren_http_client::{Client, ClientError, encode};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::BackupError;
 use super::manifest::Scope;

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use serde::Deserialize;
 use warren_broker::storage::backup::{Record, decode, take};
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::manifest::SavedQueue;
 

@@ -11,8 +11,8 @@ use warren_broker::storage::backup::{Record, decode};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
-use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
+use warren_types::plural;
 
 use super::definitions::{lacking, omitted_archiving, within};
 use super::manifest::{SavedFile, SavedQueue, Scope, Unread, by_queue};
@@ -500,7 +500,7 @@ impl Read for RequestBody<'_> {
 mod tests {
     use warren_broker::storage::backup::Saved;
     use warren_message::Message;
-    use warren_replication::types::Offset;
+    use warren_types::Offset;
 
     use super::super::manifest::Scope;
     use super::super::parts::{Part, state_file};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use warren_broker::storage::backup::{Note, Record, TRY_AGAIN, decode};
 use warren_http_client::Client;
 use warren_http_client::model::PlannedQueue;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::BackupError;
 use super::definitions::within;

@@ -7,7 +7,7 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use serde::Serialize;
 use warren_http_client::model::DrainView;
 use warren_local_cluster::Interrupts;
-use warren_replication::plural;
+use warren_types::plural;
 
 use crate::FaultError;
 

@@ -4,7 +4,7 @@
 
 use warren_http_client::model::UncleanRow;
 use warren_load::Missing;
-use warren_replication::plural;
+use warren_types::plural;
 
 /// The confirmed messages of one publisher that were never delivered.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use warren_http_client::model::{NodeLoadRow, UncleanRow, Watch};
 use warren_load::{Deliveries, PublisherOutcome};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::clients::{AFFECTED, Done};
 use super::loss::{Lost, check_loss};

@@ -10,7 +10,7 @@ use warren_amqp::uri::Uri;
 use warren_http_client::model::{NodeLoadRow, QueueRow, UncleanRow};
 use warren_load::{Counts, Gap, LoadError, Topology};
 use warren_local_cluster::Interrupts;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::applications::Baseline;
 use super::clients::{Clients, Endpoints, POLL_INTERVAL};

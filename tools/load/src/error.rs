@@ -1,7 +1,7 @@
 //! Errors of the load generator.
 
 use warren_amqp_client::ClientError;
-use warren_replication::plural;
+use warren_types::plural;
 
 /// Why a client of the load generator failed.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use warren_config::{ConfigError, Period};
-use warren_replication::plural;
+use warren_types::plural;
 
 /// Why a cluster on this machine was not started or stopped.
 #[derive(Debug, thiserror::Error)]

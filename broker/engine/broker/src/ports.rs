@@ -15,9 +15,9 @@ use warren_convert::Metadata;
 use warren_membership::Usage;
 pub use warren_membership::{Endpoint, Quorum};
 use warren_oauth::Tokens;
-use warren_replication::types::{Moment, Process, QueueId};
 use warren_shard::step::Local;
 use warren_store::DiskSpace;
+use warren_types::{Moment, Process, QueueId};
 
 use crate::auth::passwords::Passwords;
 use crate::delivery::direct::Direct;

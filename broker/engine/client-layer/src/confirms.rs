@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use warren_replication::types::QueueId;
 use warren_shard::step::Refusal;
+use warren_types::QueueId;
 
 /// A confirm for the publisher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

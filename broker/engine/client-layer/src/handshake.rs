@@ -13,7 +13,7 @@ use warren_broker::authorization::Principal;
 use warren_broker::operations::{Access, OperationError, Visitor};
 use warren_catalog::Refusal;
 use warren_fields::FieldTable;
-use warren_replication::types::SessionKind;
+use warren_types::SessionKind;
 
 use crate::clients::Clients;
 use crate::connection::Connection;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use warren_broker::monitoring::counters::Counters;
 use warren_fields::FieldTable;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The names under which RabbitMQ's tools expect a protocol.
 #[derive(Debug, PartialEq, Eq)]

@@ -37,4 +37,4 @@ pub use rules::{
 };
 pub use selections::SelectionId;
 pub use timetable::MAX_DUE;
-pub use warren_replication::capability::{Capability, FORMAT_3, FORMAT_4, FORMAT_6};
+pub use warren_types::capability::{Capability, FORMAT_3, FORMAT_4, FORMAT_6};

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, GroupKey, Message};
-use warren_replication::capability::Capability;
 use warren_selector::Selector;
+use warren_types::capability::Capability;
 
 use crate::partition::Partition;
 use crate::retry::Retry;
@@ -87,7 +87,7 @@ impl Rules {
     #[must_use]
     pub const fn supports(&self, capability: Capability) -> bool {
         debug_assert!(
-            capability.since() != warren_replication::capability::FORMAT_5,
+            capability.since() != warren_types::capability::FORMAT_5,
             "the catalog's `rules_version` skips the version of format 5"
         );
         capability.is_in(self.cluster_version)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::pacing::Lanes;
 

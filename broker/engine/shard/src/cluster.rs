@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_replication::lease;
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Boot, Clock, Moment, NodeId, Process};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Boot, Clock, Moment, NodeId, Process};
 
 use crate::settings::Settings;
 use crate::step::Outlet;

@@ -7,7 +7,7 @@ use warren_message::{Codec, EncodedEnvelope, Message};
 use warren_queue::{Capability, Rules};
 use warren_queue_messages::{ToEntry, ToLeader};
 use warren_replication::record;
-use warren_replication::types::{Session, SessionKind};
+use warren_types::{Session, SessionKind};
 
 use crate::step::Transfers;
 
@@ -74,7 +74,7 @@ mod tests {
     use warren_convert::CODEC;
     use warren_queue_messages::ConsumerKey;
     use warren_replication::record::{Edit, Entry, Layout};
-    use warren_replication::types::{Boot, Incarnation, NodeId, Offset, Position, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Offset, Position, Process};
 
     use super::*;
 

@@ -10,7 +10,7 @@
 //! and their sessions remove duplicates (§4.8).
 
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Moment, NodeId};
+use warren_types::{Index, Moment, NodeId};
 
 use crate::settings::Settings;
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::{Codec, Envelope, GroupKey, Message};
 use warren_queue::Rules;
 use warren_replication::record::{self, RecordError};
-use warren_replication::types::{Index, Position};
+use warren_types::{Index, Position};
 
 const VERSION: u8 = 1;
 

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Moment, QueueId};
+use warren_types::{Moment, QueueId};
 
 use crate::cluster::Cluster;
 

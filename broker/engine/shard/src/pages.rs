@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue_messages::Stored;
 use warren_replication::record;
-use warren_replication::types::Index;
+use warren_types::Index;
 
 use crate::budget::Budget;
 use crate::settings::Settings;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Queue, RetentionMode, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::replica::Replica;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::cleaner::Cleaner;
 use crate::leader::stream::{Stream, bounds};

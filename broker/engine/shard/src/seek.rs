@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Offset};
+use warren_types::{Index, Offset};
 
 /// The next read of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
 use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{Clock, Moment, NodeId, Offset, Process, QueueId};
+use warren_types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::budget::Budget;
 use crate::client::{ClientRequest, QueueClient};

@@ -11,7 +11,7 @@ use warren_replication::room::Room;
 use warren_replication::saved_state::SavedState;
 use warren_replication::step::{Proposal, Terms};
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Index, Offset, Position, Process, QueueId};
+use warren_types::{Index, Offset, Position, Process, QueueId};
 
 use crate::dedup_keys;
 use crate::leader::{Log, copies};

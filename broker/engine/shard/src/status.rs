@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Counts, Queue};
 use warren_replication::notes::Notes;
 use warren_replication::replica::{MirrorState, MirrorStatus, Replica};
-use warren_replication::types::{Assignment, Damage, Offset, QueueId};
+use warren_types::{Assignment, Damage, Offset, QueueId};
 
 use crate::cluster::Cluster;
 use crate::leader::queue::{Backlog, Blocker};

@@ -24,7 +24,7 @@ use warren_replication::exit::Exit;
 use warren_replication::lease::LeaseExtension;
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
-use warren_replication::types::{
+use warren_types::{
     Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Position, Process, QueueId, Session,
 };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{Moment, QueueId};
+use warren_types::{Moment, QueueId};
 
 /// The queues with a timer, the earliest first. A queue has at most one timer, and stores its time itself.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ mod tests {
     use std::sync::Arc;
 
     use warren_queue::Rules;
-    use warren_replication::types::{Assignment, Boot, Clock, Epoch, Incarnation, NodeId, Process, Version};
+    use warren_types::{Assignment, Boot, Clock, Epoch, Incarnation, NodeId, Process, Version};
 
     use super::*;
     use crate::step::{CatalogRequest, Effects, Input, QueueInfo};

@@ -1,6 +1,6 @@
 //! When a queue needs its next turn if no input arrives.
 
-use warren_replication::types::{Clock, Moment};
+use warren_types::{Clock, Moment};
 
 /// The longest timer for a deadline by the wall clock, in milliseconds. That clock may be set, so it is read again.
 const MAX_WALL_TIMER: u64 = 60_000;

@@ -13,9 +13,9 @@ use warren_config::Config;
 use warren_http_client::model::Operated;
 use warren_membership::{NodeInfo, probe, stored_catalog};
 use warren_replication::recovery::Recovery;
-use warren_replication::types::QueueId;
 use warren_store::{Database, DirectoryLock, LogStore, StoreError, StoredQueue};
 use warren_trust::Trust;
+use warren_types::QueueId;
 
 use super::record::{FILE, Record};
 use super::{LifecycleError, configure, ports, refused_join, reset};

@@ -1,6 +1,6 @@
 use warren_catalog::{Addresses, Command, DeclareQueue, Outcome, Owner, VERSION};
 use warren_policy::{Matching, Policy};
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use super::*;
 

@@ -24,9 +24,9 @@ use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
 use warren_catalog::Capability;
 use warren_http_client::IDLE_TIMEOUT;
-use warren_replication::types::NodeId;
 use warren_service::{Cluster, PeerError};
 use warren_trust::{Trust, dialer};
+use warren_types::NodeId;
 
 /// Paths with this prefix are for the other nodes.
 pub(crate) const PREFIX: &str = "/api/local/";

@@ -21,10 +21,10 @@ use warren_http_client::model::LocalQueues;
 use warren_links::Links;
 use warren_metrics::{GroupTopics, Metrics};
 use warren_mqtt_state::MqttState;
-use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, Cluster, Queues};
 use warren_standby::Standby;
 use warren_trust::Trust;
+use warren_types::NodeId;
 use warren_verification::Verification;
 
 use crate::coalesce::Coalesced;

@@ -16,7 +16,7 @@ use warren_client_layer::report::ConnectionInfo;
 use warren_client_layer::streams::{Stream, Streams};
 use warren_coordinator::CommitQueue;
 use warren_kafka::{ErrorCode, Uuid};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::Server;
 use crate::coordinator::transactions::Enlisted;

@@ -7,9 +7,9 @@ use warren_broker::storage::spool::Spool;
 use warren_client_layer::streams::{Selection, Start, Stored, StreamFilter, Unpacker};
 use warren_convert::stream::{encode, is_native};
 use warren_message::{Format, Malformed, Message};
-use warren_replication::types::Offset;
 use warren_stream::entry::MESSAGE_HEADER;
 use warren_stream::{ChunkHeader, ChunkPart, Output};
+use warren_types::Offset;
 
 /// The maximum number of entries in a chunk, unless one stored batch has more. Credit counts chunks, so this
 /// limits the work that a client accepts with one credit, also if the messages are tiny.

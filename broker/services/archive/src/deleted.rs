@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use warren_bucket::keys;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::host::Host;
 use crate::job::{Context, Failure, PAGE};

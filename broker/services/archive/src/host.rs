@@ -5,9 +5,9 @@ use warren_broker::shard::Shards;
 use warren_catalog::Capability;
 use warren_membership::Membership;
 use warren_replication::archive::{ArchivedCheckpoint, Change};
-use warren_replication::types::{Epoch, Index, Process, QueueId};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
+use warren_types::{Epoch, Index, Process, QueueId};
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

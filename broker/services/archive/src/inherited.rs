@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use warren_bucket::{Bucket, BucketError, EntriesKey, keys};
 use warren_replication::archive::{Run, WriterId};
-use warren_replication::types::{Index, QueueId};
 use warren_shard::step::ArchiveProgress;
+use warren_types::{Index, QueueId};
 
 use crate::host::Host;
 use crate::job::{Failure, Job, PAGE};

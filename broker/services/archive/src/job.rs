@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError};
 use warren_memory::Reservation;
 use warren_replication::archive::{Archive, Change, WriterId};
-use warren_replication::types::{CLOCK_TOLERANCE, Index, QueueId};
 use warren_shard::step::ArchiveProgress;
+use warren_types::{CLOCK_TOLERANCE, Index, QueueId};
 
 use crate::host::Host;
 use crate::inherited::NewestObjects;

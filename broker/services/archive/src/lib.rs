@@ -33,7 +33,7 @@ use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_bucket::Bucket;
 use warren_membership::{Membership, clock};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use host::{Host, LocalNode};
 use job::Context;

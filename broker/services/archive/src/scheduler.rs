@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use warren_bucket::BucketError;
-use warren_replication::types::QueueId;
 use warren_shard::step::ArchiveProgress;
+use warren_types::QueueId;
 
 use crate::host::Host;
 use crate::job::{Context, Failure, Job};

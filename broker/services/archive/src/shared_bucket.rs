@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use warren_bucket::{Bucket, BucketError, keys};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use crate::host::{ClusterNode, Host};
 use crate::job::Context;
@@ -148,7 +148,7 @@ async fn await_change(host: &impl Host, nodes: &[ClusterNode], timeout: Duration
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation};
+    use warren_types::{Boot, Incarnation};
 
     use super::*;
 

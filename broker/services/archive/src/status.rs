@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::Counters;
-use warren_replication::types::{Epoch, QueueId};
+use warren_types::{Epoch, QueueId};
 
 /// The state of archiving on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

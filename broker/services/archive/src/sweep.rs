@@ -4,7 +4,7 @@
 
 use warren_bucket::{BucketError, CheckpointKey};
 use warren_replication::archive::{Archive, Change, WriterId};
-use warren_replication::types::{Index, is_ahead};
+use warren_types::{Index, is_ahead};
 
 use crate::host::Host;
 use crate::job::{Failure, Job, PAGE};

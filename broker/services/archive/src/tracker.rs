@@ -1,8 +1,8 @@
 //! Decides when a queue needs work, and up to which time it is restorable. Times are milliseconds since 1970.
 
 use warren_replication::archive::{Archive, ArchivedCheckpoint, WriterId};
-use warren_replication::types::{Epoch, Index, MAX_CLOCK_SKEW};
 use warren_shard::step::ArchiveProgress;
+use warren_types::{Epoch, Index, MAX_CLOCK_SKEW};
 
 use crate::Settings;
 use crate::settings::millis;

@@ -7,9 +7,9 @@ use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Object, ObjectBuilder};
 use warren_replication::archive::Change;
 use warren_replication::record;
-use warren_replication::types::Index;
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
+use warren_types::Index;
 
 use crate::host::Host;
 use crate::job::{Failure, Job};

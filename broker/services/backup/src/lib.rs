@@ -25,8 +25,8 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use warren_message::RemoteQueue;
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, Cluster, PeerError};
+use warren_types::{NodeId, QueueId};
 
 pub use archive::{ArchiveError, PartRequest, QueueRequest, RestorePoints};
 pub use error::{BackupError, ReadError};

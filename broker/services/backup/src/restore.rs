@@ -23,7 +23,7 @@ use warren_message::{History, Message, Origin, RemoteQueue};
 use warren_replication::ranges::RangeSet;
 use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{NodeId, Offset, QueueId};
+use warren_types::{NodeId, Offset, QueueId};
 
 use crate::error::BackupError;
 use crate::{Backups, Peers};

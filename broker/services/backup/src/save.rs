@@ -18,8 +18,8 @@ use tracing::info;
 use warren_broker::storage::backup::{Note, Record, TRY_AGAIN, decode, take};
 use warren_catalog::{Queue, State};
 use warren_http_client::model::{BackupPlan, PlannedQueue};
-use warren_replication::types::{Epoch, NodeId, QueueId};
 use warren_service::{Cluster, globals, node_name};
+use warren_types::{Epoch, NodeId, QueueId};
 
 use crate::error::{BackupError, ReadError};
 use crate::{Backups, Chunks, Peers};

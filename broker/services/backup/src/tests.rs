@@ -8,9 +8,9 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use warren_broker::storage::backup::{Note, Record, decode, take};
 use warren_message::RemoteQueue;
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::testing::FakeCluster;
 use warren_service::{BoxFuture, PeerError};
+use warren_types::{NodeId, QueueId};
 
 use crate::{BackupError, Backups, Chunks, Peers, QueueStore, RestoreRequest, RestoredRanges, Scope, Share};
 

@@ -3,7 +3,7 @@
 
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{join_group, leave_group, sync_group};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::Coordinator;
 use crate::active::Active;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use tokio::time::Instant;
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::active::Active;
 use crate::group::{Caller, Group};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use warren_kafka::ErrorCode;
-use warren_replication::types::{Epoch, QueueId};
+use warren_types::{Epoch, QueueId};
 
 use crate::transaction::Producer;
 

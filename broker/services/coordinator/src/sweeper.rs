@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::group::Group;
 use crate::limits::{EMPTY_GROUP_RETENTION, TRANSACTIONAL_ID_RETENTION};

@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 use rustc_hash::FxHasher;
 use warren_amqp::uri::Uri;
 use warren_catalog::{Capability, Node, State};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use super::plan::{Extent, From, LinkKey, LinkPlan, To};
 
@@ -58,7 +58,7 @@ fn rendezvous_hash(key: &LinkKey, node: NodeId) -> (u64, NodeId) {
 mod tests {
     use serde_json::json;
     use warren_catalog::{Addresses, Command, DeclareQueue, Owner};
-    use warren_replication::types::{Boot, Incarnation};
+    use warren_types::{Boot, Incarnation};
 
     use super::*;
     use crate::plan::Origin;

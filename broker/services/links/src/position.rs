@@ -19,7 +19,7 @@ use warren_amqp_client::Uri;
 use warren_catalog::links::SHOVEL_POSITION;
 use warren_catalog::{Capability, Command, ParameterKey, State, Subject};
 use warren_membership::Membership;
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::connector::Connector;
 use super::error::LinkError;

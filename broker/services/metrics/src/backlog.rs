@@ -1,8 +1,8 @@
 //! Finds the cause of a backlog from a leader's status and the progress between its readings.
 
 use warren_http_client::model::{Backlog, BlockingMessage, Cause, PoisonMessage, Withheld};
-use warren_replication::types::QueueId;
 use warren_shard::step::{BacklogStatus, GroupBlocker, GroupWait, Holdups, QueueStatus};
+use warren_types::QueueId;
 
 /// Messages are late, and consumers are stuck, after this many seconds. It is just below two sampling periods.
 pub const LATE: f64 = 9.5;

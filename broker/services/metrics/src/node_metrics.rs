@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warren_broker::monitoring::counters::Counters;
 use warren_broker::process::descriptors;
-use warren_replication::types::QueueId;
 use warren_service::{Cluster, NodeStats};
 use warren_shard::step::QueueStatus;
+use warren_types::QueueId;
 
 // The metrics by their names in RabbitMQ's API. Nodes send each other the values in the order of
 // `names`, so new ones are added at the end.

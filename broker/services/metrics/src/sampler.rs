@@ -12,9 +12,9 @@ use warren_http_client::model::{Backlog, Count, QueueStats, Rates};
 use warren_membership::Membership;
 use warren_policy::QueueType;
 use warren_replication::exit::{Exit, Exits};
-use warren_replication::types::{Process, QueueId};
 use warren_service::{Cluster, Queues};
 use warren_shard::step::{QueueStatus, Totals};
+use warren_types::{Process, QueueId};
 
 use crate::backlog::{Activity, Progress};
 use crate::history::{self, Samples, Series, Span};
@@ -414,7 +414,7 @@ fn now() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::Boot;
+    use warren_types::Boot;
 
     use super::*;
     use warren_service::testing::{FakeCluster, status};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use warren_catalog::State;
 use warren_http_client::model::NodeRow;
 use warren_policy::Policy;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use warren_service::{Cluster, node_name};
 

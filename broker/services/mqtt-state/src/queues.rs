@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 use warren_broker::delivery::mqtt::Subscription;
 use warren_catalog::mqtt::GROUP_PREFIX;
 use warren_catalog::{Arguments, Binding, Destination, State, Value};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The argument of a group's queue that holds the whole `$share/GROUP/FILTER`. Such a queue is deleted when its group has
 /// no members.

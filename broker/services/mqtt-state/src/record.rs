@@ -9,7 +9,7 @@ use warren_amqp::{FieldTable, PropertiesBuilder, Value, encoded_header};
 use warren_broker::authorization::Principal;
 use warren_convert::mqtt::Publication;
 use warren_message::{Envelope, Message, Producer};
-use warren_replication::types::{Process, QueueId};
+use warren_types::{Process, QueueId};
 
 /// The headers that key compaction reads.
 const KEY: &str = "x-kafka-key";

@@ -15,7 +15,7 @@ use warren_catalog::{Capability, Command, State, standby};
 use warren_client_layer::Clients;
 use warren_membership::clock;
 use warren_memory::Pool;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::error::StateError;
 use crate::follower::Follower;

@@ -17,7 +17,7 @@ use tracing::{debug, info};
 use warren_client_layer::streams::{Offset, QueueId};
 use warren_membership::clock;
 use warren_message::Producer;
-use warren_replication::types::is_ahead;
+use warren_types::is_ahead;
 
 use crate::error::StateError;
 use crate::follower::Follower;

@@ -3,8 +3,8 @@
 use warren_amqp::uri::Uri;
 use warren_catalog::{State, VOTES_ONLY};
 use warren_policy::{Link, MinInSync, Mode, Policy, QueueType, Replicas};
-use warren_replication::plural;
-use warren_replication::types::Durability;
+use warren_types::Durability;
+use warren_types::plural;
 
 /// The nodes of the cluster that policies are checked against.
 #[derive(Clone, Debug)]

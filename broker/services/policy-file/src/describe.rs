@@ -6,7 +6,7 @@ use warren_http_client::model::{Change, PolicyDiff, PolicyRow};
 use warren_policy::{
     Archiving, Clients, FailBack, Leaders, Link, Matching, Mode, Policy, Prepared, SlowReplicas, Synchronization,
 };
-use warren_replication::types::Durability;
+use warren_types::Durability;
 
 use crate::effects;
 

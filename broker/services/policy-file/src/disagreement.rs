@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use warren_catalog::policies::Policies;
 use warren_catalog::{Queue, State, in_force};
 use warren_policy::{Matching, Policy, QueueType};
-use warren_replication::plural;
+use warren_types::plural;
 
 /// How the rules disagree about a queue of this name and type, in a sentence for its policy and one for its operator
 /// policy.

@@ -6,7 +6,7 @@ use warren_catalog::policies::Policies;
 use warren_catalog::{Queue, State, retention};
 use warren_http_client::model::{PlanDiff, PolicyDiff};
 use warren_policy::{Limits, Overflow, Plan, Policy};
-use warren_replication::plural;
+use warren_types::plural;
 
 use crate::advice::{self, Nodes};
 use crate::describe::beyond_plan;

@@ -5,7 +5,7 @@ use warren_policy::{
     Clients, Credentials, FailBack, Leaders, Link, MinInSync, Mirror, Mode, Policy, PrimaryBackup, Replicas, Scope,
     Site, SlowReplicas, Synchronization,
 };
-use warren_replication::types::Durability;
+use warren_types::Durability;
 
 /// The keys of a `[[policy]]` table that RabbitMQ's definitions cannot express in full.
 pub(crate) const SETTINGS: [&str; 6] = ["mode", "mirror", "primary-backup", "remote", "multi-active", "prepared"];

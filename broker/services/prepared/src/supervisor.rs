@@ -11,7 +11,7 @@ use warren_catalog::State;
 use warren_links::Connector;
 use warren_membership::{Membership, clock};
 use warren_memory::Pool;
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::coordinator::{self, IsBlocked, Plan};
 use super::memory::Share;

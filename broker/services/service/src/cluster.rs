@@ -11,8 +11,8 @@ use warren_catalog::State;
 use warren_catalog::balance::{Conditions, Weights};
 use warren_http_client::model::{NodeRow, Resources};
 use warren_memory::{Budget, Purpose, Reservation};
-use warren_replication::types::NodeId;
 use warren_store::CommitStats;
+use warren_types::NodeId;
 
 use crate::BoxFuture;
 

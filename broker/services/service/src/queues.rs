@@ -3,8 +3,8 @@
 use warren_broker::monitoring::traces::TraceRecord;
 use warren_broker::shard::{Browse, Page, ScheduledMessage, Shards, StreamPositions};
 use warren_replication::exit::Exit;
-use warren_replication::types::QueueId;
 use warren_shard::step::{Listed, QueueStatus, TopGroups};
+use warren_types::QueueId;
 
 use crate::BoxFuture;
 

@@ -21,9 +21,9 @@ use warren_catalog::{Addresses, Command, Outcome, State};
 use warren_http_client::model::{NodeRow, Resources};
 use warren_membership::Usage;
 use warren_replication::positions::StoredPosition;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
 use warren_shard::step::{Local, QueueStatus};
 use warren_store::CommitStats;
+use warren_types::{Boot, Incarnation, NodeId, Process, QueueId};
 
 use crate::{BoxFuture, Cluster, NodeStats, Queues};
 

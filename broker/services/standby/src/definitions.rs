@@ -16,8 +16,8 @@ use warren_catalog::{
     Queue, State, standby,
 };
 use warren_definitions::{policies, refresh};
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
 use warren_service::globals;
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::Standby;
 use crate::error::StandbyError;

@@ -9,8 +9,8 @@ use warren_broker::storage::backup::{Record, decode, take};
 use warren_catalog::{Capability, Queue, retention, streams};
 use warren_message::{Message, RemoteQueue};
 use warren_replication::ranges::RangeSet;
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::standby::{Contents, Query, Snapshot, Update};
+use warren_types::{Offset, QueueId};
 
 use crate::error::StandbyError;
 use crate::remote::paths;

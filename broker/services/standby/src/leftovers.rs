@@ -9,8 +9,8 @@ use warren_definitions::arguments::to_json;
 use warren_http_client::encode;
 use warren_http_client::model::Restored;
 use warren_replication::saved_state::SavedState;
-use warren_replication::types::{Position, QueueId};
 use warren_shard::standby::{Query, Snapshot};
+use warren_types::{Position, QueueId};
 
 use crate::definitions::propose;
 use crate::error::{HandOverError, StandbyError};

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use warren_broker::shard::Shards;
 use warren_broker::storage::backup::Saved;
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
 use warren_shard::standby::{Contents, Query, Snapshot, Update};
+use warren_types::{NodeId, QueueId};
 
 use crate::report::Report;
 

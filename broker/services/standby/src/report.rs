@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_http_client::model::StandbyLag;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The result of comparing queues with those of the active site.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

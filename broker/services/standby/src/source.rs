@@ -15,9 +15,9 @@ use warren_catalog::standby::is_passive;
 use warren_convert::view::delay;
 use warren_membership::clock;
 use warren_message::ScheduleCommand;
-use warren_replication::types::{NodeId, QueueId};
 use warren_shard::schedule::StoredCommand;
 use warren_shard::standby::{Contents, Query, Snapshot};
+use warren_types::{NodeId, QueueId};
 
 use crate::Standby;
 use crate::error::StandbyError;

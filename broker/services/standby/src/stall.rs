@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use warren_replication::plural;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
+use warren_types::plural;
 
 /// How long replication may make no progress before it counts as stalled. Failovers at either site take less.
 const STALLED_AFTER: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use warren_replication::saved_state::SavedState;
-use warren_replication::types::{Epoch, Position, QueueId};
+use warren_types::{Epoch, Position, QueueId};
 
 /// The pause before a state is requested again, for each of its message states and keys.
 const PAUSE_PER_ITEM: Duration = Duration::from_micros(50);
@@ -53,7 +53,7 @@ impl Versions {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::Index;
+    use warren_types::Index;
 
     use super::*;
 

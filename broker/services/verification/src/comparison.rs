@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use warren_broker::storage::integrity::{EntryDigest, Findings, LiveOffsets, StateAt};
 use warren_replication::ranges::RangeSet;
-use warren_replication::types::{Assignment, Epoch, Index, NodeId, Position, QueueId};
 use warren_service::{BoxFuture, PeerError};
+use warren_types::{Assignment, Epoch, Index, NodeId, Position, QueueId};
 
 use crate::difference::{Difference, Match, compare};
 use crate::request::{Reply, Request};

@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use warren_catalog::Refusal;
 use warren_http_client::model::{VerifiedQueue, VerifyRequest};
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, Cluster, PeerError, node_name};
+use warren_types::{NodeId, QueueId};
 
 use comparison::{Placement, Replicas};
 pub use request::{LocalReplicas, Reply, Request};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use warren_http_client::model::{ReplicaDifference, ReplicaVerdict, VerifiedReplica};
-use warren_replication::plural;
 use warren_replication::ranges::RangeSet;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::plural;
+use warren_types::{NodeId, QueueId};
 
 use crate::comparison::{Comparison, Outcome, ReplicaResult, Replicas, Skipped};
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use warren_broker::storage::integrity::{EntryPage, Inspector, StateReport};
 use warren_broker::storage::offloaded::OffloadedError;
-use warren_replication::types::{Index, Position, QueueId};
+use warren_types::{Index, Position, QueueId};
 
 /// A request about one replica.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

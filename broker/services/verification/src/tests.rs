@@ -9,8 +9,8 @@ use warren_http_client::model::ReplicaVerdict::{self, Damaged, Different, NotVer
 use warren_message::Message;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record::{self, Entry, Layout, Record};
-use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
 use warren_service::{BoxFuture, PeerError};
+use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
 
 use crate::comparison::{Placement, Replicas};
 use crate::{Reply, Request, report};

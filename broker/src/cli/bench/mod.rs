@@ -12,7 +12,7 @@ use warren_amqp::uri::Uri;
 use warren_amqp::{ShortStr, Value};
 use warren_config::Period;
 use warren_load::{Extent, Mover, MoverPlan, Protocol, Quantiles, Report, STAMP_SIZE, Topology, Workload};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::error::ValueError;
 use super::removal::{Consent, Item};

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use warren_load::{FanOut, Fleet, FleetPlan, FleetReport};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::{Args, runtime};
 use crate::cli::{CliError, output};

@@ -9,7 +9,7 @@ use serde_json::json;
 use warren_config::Period;
 use warren_local_cluster::{ClusterError, Interrupts, Layout, Node, Options, STOP_TIMEOUT, process};
 use warren_policy_file::{Nodes, PolicyFileError};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::{CliError, note_removed, output};
 use crate::cli::server::parse_setting;

@@ -2,7 +2,7 @@
 
 use warren_catalog::Pattern;
 use warren_drill::{Consent, Endangered};
-use warren_replication::plural;
+use warren_types::plural;
 
 use crate::cli::{CliError, removal};
 use crate::text;

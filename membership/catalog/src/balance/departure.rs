@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use warren_policy::{Placement, Replicas};
-use warren_replication::plural;
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::plural;
+use warren_types::{NodeId, Process, QueueId};
 
 use super::QueueMove;
 use crate::{Change, Node, Queue, Refusal, State};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::departure::wants_all;
 use super::moves::is_in_sync;

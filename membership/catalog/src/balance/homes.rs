@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use warren_policy::{Leaders, Placement, Replicas};
-use warren_replication::types::{Assignment, Epoch, NodeId, Process, QueueId};
+use warren_types::{Assignment, Epoch, NodeId, Process, QueueId};
 
 use super::Balance;
 use super::steps::leader_of;

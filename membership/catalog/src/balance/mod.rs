@@ -23,7 +23,7 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use crate::{Capability, Change, Outcome, Refusal, State};
 pub use departure::Decommission;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Assignment, Member, NodeId, QueueId};
+use warren_types::{Assignment, Member, NodeId, QueueId};
 
 use super::Balancing;
 use crate::replication::set_min_in_sync;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_replication::types::{Epoch, NodeId, Process, QueueId};
+use warren_types::{Epoch, NodeId, Process, QueueId};
 
 use super::departure::is_manual;
 use super::evacuation::Evacuation;

@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 pub use monitor::{Assessment, Monitor};
 pub use scheduling::{SchedulingDelay, explained_observations};

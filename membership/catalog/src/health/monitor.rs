@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use super::symptoms::{Reports, Subject, symptoms};
 use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom, explained_observations};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::{Path, Report};
 

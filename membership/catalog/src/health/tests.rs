@@ -1,6 +1,6 @@
 //! The conclusions that the monitor draws from the reports of a cluster.
 
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::*;
 use crate::tests::process;

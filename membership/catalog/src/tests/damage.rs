@@ -1,7 +1,7 @@
 //! Damaged copies (§5.4).
 
 use super::*;
-use warren_replication::types::{Assignment, Damage, Index};
+use warren_types::{Assignment, Damage, Index};
 
 fn damaged(queue: QueueId, process: Process, damage: Option<Damage>) -> Command {
     Command::Damaged { queue, process, damage }

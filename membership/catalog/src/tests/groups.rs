@@ -1,7 +1,7 @@
 //! Primary-backup groups: one primary for all queues of a policy.
 
 use warren_policy::{Clients, FailBack, Group, PrimaryBackup, Synchronization};
-use warren_replication::types::Durability;
+use warren_types::Durability;
 
 use super::*;
 use crate::next_reconfiguration;

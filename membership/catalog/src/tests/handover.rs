@@ -1,7 +1,7 @@
 //! Planned changes of leadership (§6.5).
 
 use warren_policy::Leaders;
-use warren_replication::types::Epoch;
+use warren_types::Epoch;
 
 use super::*;
 use crate::{Led, Move, next_handovers, next_moves_within_reach, rebalance};

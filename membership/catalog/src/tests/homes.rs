@@ -1,7 +1,7 @@
 //! Displaced leaders return after a fault (§6.13).
 
 use warren_policy::FailBack;
-use warren_replication::capability::FORMAT_5;
+use warren_types::capability::FORMAT_5;
 
 use super::impairments::{control, cut, leader, mirror, world};
 use super::*;

@@ -1,7 +1,7 @@
 //! The effects of impaired nodes on leaders and in-sync sets (§6.13).
 
 use warren_policy::{FailBack, SlowReplicas};
-use warren_replication::capability::{FORMAT_4, FORMAT_5};
+use warren_types::capability::{FORMAT_4, FORMAT_5};
 
 use super::*;
 use crate::controller::{View, decide};

@@ -32,7 +32,7 @@ mod version;
 use std::collections::BTreeSet;
 
 use warren_policy::{ApplyTo, Limits, Link, MinInSync, Mirror, Mode, Policy, Replicas};
-use warren_replication::types::{Assignment, Boot, Incarnation, Member, NodeId, Process, QueueId};
+use warren_types::{Assignment, Boot, Incarnation, Member, NodeId, Process, QueueId};
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Partitioned queues.
 
 use warren_policy::Distribution;
-use warren_replication::types::LogEnd;
+use warren_types::LogEnd;
 
 use super::*;
 use crate::partitions::Obstacle;

@@ -1,5 +1,5 @@
 use super::*;
-use warren_replication::types::{Epoch, Version};
+use warren_types::{Epoch, Version};
 
 /// A queue on nodes 1 to 3 with this `min-in-sync`. Node 1 leads, and all are in sync.
 fn mirrored(min_in_sync: u32) -> (World, QueueId) {

@@ -1,7 +1,7 @@
 //! Manual synchronization (§5.3), and takeovers after a planned stop.
 
 use warren_policy::Synchronization;
-use warren_replication::types::LogEnd;
+use warren_types::LogEnd;
 
 use super::*;
 use crate::unclean_elections;

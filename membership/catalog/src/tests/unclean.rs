@@ -1,7 +1,7 @@
 //! Plans under which messages may be lost (§4.2, §6.3).
 
 use warren_policy::{Clients, FailBack, Group, PrimaryBackup, Synchronization};
-use warren_replication::types::{Damage, Durability, Epoch, Index, Lag, LogEnd, Offset, Position};
+use warren_types::{Damage, Durability, Epoch, Index, Lag, LogEnd, Offset, Position};
 
 use super::*;
 use crate::{next_handovers, next_reconfiguration, unclean_elections};

@@ -8,7 +8,7 @@ use warren_memory::Budget;
 use warren_message::Message;
 use warren_replication::archive::{ArchivedCheckpoint, Run, WriterId};
 use warren_replication::record::{Entry, Layout};
-use warren_replication::types::{Epoch, Index, Offset, Position, QueueId};
+use warren_types::{Epoch, Index, Offset, Position, QueueId};
 
 use crate::BucketError::{Damaged, Missing, Unavailable};
 use crate::{Bucket, BucketError, BucketSettings, CheckpointKey, EntriesKey, ObjectBuilder, cache};

@@ -1,8 +1,8 @@
 //! Sessions and consumers, which many messages contain.
 
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Flow, Share, Standing};
-use warren_replication::types::{Process, Session};
 use warren_selector::{Dialect, Selector};
+use warren_types::{Process, Session};
 
 use super::{MessageError, process_in, process_out};
 use crate::link as wire;

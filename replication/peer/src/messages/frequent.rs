@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use warren_queue_messages::{ConsumerKey, QueueMessage, ToEntry, ToLeader};
 use warren_replication::message::{MirrorMessage, SettleReason};
-use warren_replication::types::{Confirm, Epoch, Index, Offset, Process, QueueId, Session, Version};
+use warren_types::{Confirm, Epoch, Index, Offset, Process, QueueId, Session, Version};
 
 use super::fields::{key_in, session_in};
 use super::lists;

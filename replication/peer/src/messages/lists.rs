@@ -6,7 +6,7 @@ use warren_message::block::Block;
 use warren_queue_messages::{ClaimedMessage, ConsumerKey, Declined, Delivery, ToEntry};
 use warren_replication::reserved::Reservation;
 use warren_replication::step::PublishedBlock;
-use warren_replication::types::{Confirm, Offset, Session};
+use warren_types::{Confirm, Offset, Session};
 
 use super::MessageError;
 use super::fields::{key_in, key_out, session_out};

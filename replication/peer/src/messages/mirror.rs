@@ -1,7 +1,7 @@
 //! The messages between replicas.
 
 use warren_replication::message::{MirrorMessage, UncleanReset};
-use warren_replication::types::{Epoch, Index, Position, Version};
+use warren_types::{Epoch, Index, Position, Version};
 
 use super::MessageError;
 use crate::link::{self as wire, queue_message::Kind};

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use warren_queue_messages::{Fetched, Stored, ToEntry};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::MessageError;
 use crate::link as wire;

@@ -7,7 +7,7 @@ use warren_peer::link as wire;
 use warren_peer::messages;
 use warren_peer::turns::{Decoder, Encoder, Frame, MIN_ATTACHMENT};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::strategies::turn;
 use crate::{append, send};

@@ -13,7 +13,7 @@ use warren_peer::messages;
 use warren_peer::turns::{Decoder, Encoder, Frame, MIN_ATTACHMENT};
 use warren_queue_messages::{ConsumerKey, Delivery, QueueMessage, ToEntry, ToLeader};
 use warren_replication::message::MirrorMessage;
-use warren_replication::types::{
+use warren_types::{
     Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, SessionKind, Version,
 };
 

@@ -11,10 +11,10 @@ use warren_queue_messages::{
 };
 use warren_replication::message::{MirrorMessage, SettleReason, UncleanReset};
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{
+use warren_selector::Dialect;
+use warren_types::{
     Boot, Confirm, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, SessionKind, Version,
 };
-use warren_selector::Dialect;
 
 fn bytes(max_len: usize) -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..max_len).prop_map(Bytes::from)

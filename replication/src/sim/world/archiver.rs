@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use warren_history::violation;
+use warren_types::{Index, Process};
 
 use super::{Event, Exit, Kind, MILLI, Node, Proposal, Replica, Scheduled, Verdict, World};
 use crate::archive::{Change, LocalLimit, WriterId};
 use crate::record::{self, Entry};
-use crate::types::{Index, Process};
 
 /// The longest time that a request takes, in milliseconds.
 const SLOWEST: u64 = 600;

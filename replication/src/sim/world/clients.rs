@@ -1,7 +1,8 @@
 //! The world's clients: publishers behind their entry nodes, and consumers.
 
+use warren_types::{Epoch, Session};
+
 use super::{Exit, MILLI, Offset, Process, Proposal, Scheduled, Verdict, World};
-use crate::types::{Epoch, Session};
 
 impl World {
     pub(super) fn publish(&mut self, nth: usize) -> Verdict {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use warren_history::violation;
+use warren_types::{Clock, Durability, Epoch, Index, Moment, NodeId, Process};
 
 use super::{Kind, MILLI, Node, Plan, REPORTS, Scheduled, Verdict, World};
 use crate::message::MirrorMessage;
 use crate::record;
 use crate::replica::Replica;
 use crate::step::{Action, Conflict, Event, Write};
-use crate::types::{Clock, Durability, Epoch, Index, Moment, NodeId, Process};
 
 impl World {
     /// Wall clocks differ by seconds, and jump.
@@ -268,6 +268,6 @@ impl World {
     }
 }
 
-fn sequences(confirms: &[crate::types::Confirm]) -> Vec<u64> {
+fn sequences(confirms: &[warren_types::Confirm]) -> Vec<u64> {
     confirms.iter().flat_map(|confirm| confirm.first..=confirm.last).collect()
 }

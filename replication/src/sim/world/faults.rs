@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use warren_history::violation;
+use warren_types::{Incarnation, Index, Member};
 
 use super::super::disk::Disk;
 use super::super::publisher::SimulatedPublisher;
 use super::{Fault, Kind, Moment, NodeId, Plan, QUEUE, Replica, Scheduled, Verdict, World};
 use crate::message::MirrorMessage;
 use crate::step::Event;
-use crate::types::{Incarnation, Index, Member};
 
 impl World {
     pub(super) fn fault(&mut self, fault: Fault) -> Verdict {

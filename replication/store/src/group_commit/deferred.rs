@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::{STAGED_BYTES, entries_of};
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::error::StoreError;
 use crate::{LogStore, weight};

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 
 use rustix::fs::{Advice, fadvise};
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::SegmentId;
 use super::file::{PAGE, path};

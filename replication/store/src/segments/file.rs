@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::{Location, Pin, SegmentId, fingerprint};
 use crate::error::{StoreError, is_shortage};

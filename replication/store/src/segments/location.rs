@@ -1,6 +1,6 @@
 //! The position of an entry in a segment, and the fingerprint that verifies the bytes found there.
 
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::SegmentId;
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rocksdb::WriteBatch;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::file::SegmentFile;
 use super::upgrade::{Frames, Placed, Upgrade};

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use rocksdb::WriteBatch;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::file::{self, PAGE};
 use super::location::{BARE, HEAD};

@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 
 use bytes::Buf;
 use rocksdb::{ColumnFamily, DB, ReadOptions, WriteBatch};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Location, SegmentId};
 use crate::database::{META, column};

@@ -12,8 +12,8 @@ use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand::{Rng, SeedableRng};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, IteratorMode};
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, LogStore, Options, is_table_damage};
+use warren_types::{Index, QueueId};
 
 use crate::mounts::{mount, skip, unshared};
 use crate::segments::{OTHER, append, copy, files, large};

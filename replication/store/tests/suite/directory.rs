@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Index, QueueId};
 use warren_store::{ClusterId, Database, LogStore, Options, StoreError, node_id, open};
+use warren_types::{Boot, Index, QueueId};
 
 fn start(dir: &Path) -> Arc<Database> {
     open(dir, &Options::new("a")).unwrap()

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{Done, GroupCommit, LogStore, MemoryStore, STAGED_BYTES, StoreError, StoredQueue, Submission};
+use warren_types::{Index, QueueId};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

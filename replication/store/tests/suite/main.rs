@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use proptest::prelude::*;
 use warren_replication::step::Write;
-use warren_replication::types::{Boot, Epoch, Index, QueueId};
 use warren_store::{LogStore, MemoryStore, Options, StoreError, StoredQueue, open};
+use warren_types::{Boot, Epoch, Index, QueueId};
 
 mod damage;
 mod directory;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{LogStore, Options, STAGED_BYTES, open};
+use warren_types::{Index, QueueId};
 
 use crate::{Q, all, checkpoint, indices, start};
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use rocksdb::Env;
 use rocksdb::properties::IS_WRITE_STOPPED;
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{Database, DiskSpace, LogStore, Options, is_shortage, open};
+use warren_types::{Index, QueueId};
 
 use crate::mounts::{MOUNTS, mount, unshared};
 use crate::segments::{append, files};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use warren_history::Rng;
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 /// The wall clock of a machine whose monotonic clock reads zero, as the time since 1970.
 const WALL_CLOCK_ORIGIN: Duration = Duration::from_secs(1_800_000_000);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use warren_http_client::model::UncleanRow;
 use warren_local_cluster::Interrupts;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::risks::{self, Impact, Risk};
 use super::survey::{self, Queue, Survey};

@@ -8,7 +8,7 @@ use serde_json::Value;
 use warren_http_client::encode;
 use warren_http_client::model::{BalanceView, IncidentsView};
 use warren_local_cluster::{Node, process};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::archive::Archive;
 use super::goals::Goal;

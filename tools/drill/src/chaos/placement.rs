@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use warren_http_client::Client;
 use warren_http_client::model::{BalanceView, QueueRow};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::run::Run;
 use crate::local::last_rebalance;

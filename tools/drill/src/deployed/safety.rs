@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use warren_http_client::model::{QueueRow, Role, StandbyView};
 use warren_local_cluster::Interrupts;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::Deployed;
 use super::commands::Action;

@@ -5,7 +5,7 @@ use warren_http_client::model::{
 };
 use warren_http_client::{Client, encode};
 use warren_local_cluster::{ClusterError, process};
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::inject::{Check, check};
 use super::{Local, PROCESS_TIMEOUT, disk};

@@ -5,7 +5,7 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal};
 use warren_local_cluster::{Node, process};
 use warren_membership::invariant_checks;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::inject::{Check, check};
 use super::{Local, POLL_INTERVAL, PROCESS_TIMEOUT, clock, slow_sync};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use warren_config::Period;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::{Roles, Who};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use warren_catalog::{Arguments, State, Value};
 use warren_policy::QueueType;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The `x-consumer-timeout` in the arguments of a queue or a consumer. As in RabbitMQ, an invalid value is ignored.
 #[must_use]

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::debug;
 use warren_message::Message;
 use warren_peer::direct::{DirectMessage, Payload};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::parked::{HasMessage, Parked};
 use crate::peer::LinkHandle;

@@ -141,7 +141,7 @@ impl Drop for Receiver {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use warren_message::Message;
-    use warren_replication::types::{Offset, QueueId};
+    use warren_types::{Offset, QueueId};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use warren_memory::Reservation;
 use warren_message::{EncodedEnvelope, Message};
 use warren_queue_messages::Stored;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::storage::spool::{PINNED_BYTES, Spool, Spooled};
 

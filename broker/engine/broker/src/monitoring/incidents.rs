@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use warren_membership::clock;
-use warren_replication::types::{Offset, QueueId};
 pub use warren_shard::step::IncidentKind;
+use warren_types::{Offset, QueueId};
 
 /// The name of the file in the data directory. Earlier releases ignore it.
 const FILE: &str = "incidents.json";

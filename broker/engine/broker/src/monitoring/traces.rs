@@ -7,8 +7,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
-use warren_replication::types::QueueId;
 use warren_shard::step::Trace;
+use warren_types::QueueId;
 
 /// The maximum number of events that a node retains: about 20 MB.
 const MAX_EVENTS: usize = 100_000;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use warren_catalog::{Arguments, Exchange, Resource, State, Value, Verb, standby};
 use warren_oauth::Grants;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::OperationError;
 use crate::auth::{Decisions, Identity};

@@ -7,8 +7,8 @@ use warren_catalog::partitions::Obstacle;
 use warren_catalog::{Arguments, DeclareQueue, Value, Verb, queue_type};
 use warren_policy::{QueueType, measure};
 use warren_queue_messages::{ReadFrom, Reading, StreamFilter};
-use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
+use warren_types::{Offset, QueueId};
 
 use super::{OperationError, Operations, selectors};
 use crate::catalog::vhosts::with_default_type;

@@ -9,7 +9,7 @@ use warren_convert::view::{delay, hidden, notify, origin, schedule};
 use warren_convert::{Incoming, Metadata};
 use warren_fields::table::MAX_DEPTH;
 use warren_fields::wire::WireError;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Access, OperationError, RouteCache};
 use crate::catalog::staging;
@@ -311,7 +311,7 @@ mod tests {
     use warren_amqp::{FieldTable, PropertiesBuilder, ShortStr, Value};
     use warren_catalog::{Command, Pattern, Permissions};
     use warren_convert::view::{Publish, mark};
-    use warren_replication::types::Process;
+    use warren_types::Process;
 
     use super::*;
     use crate::auth::Identity;

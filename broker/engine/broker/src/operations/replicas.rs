@@ -3,7 +3,7 @@
 use warren_catalog::streams::CLUSTER_SIZE;
 use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Capability, Command, DeclareQueue, Queue, Refusal, Value, Verb};
-use warren_replication::types::{Epoch, NodeId, Process, QueueId};
+use warren_types::{Epoch, NodeId, Process, QueueId};
 
 use super::{OperationError, Operations, Partition};
 use crate::authorization::Tag;

@@ -8,7 +8,7 @@ use warren_catalog::{ExchangeKind, Refusal, Resource, Verb};
 use warren_convert::Incoming;
 use warren_fields::ShortStr;
 use warren_message::Message;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Access, OperationError};
 use crate::delivery::mqtt::{Audience, Subscribers};

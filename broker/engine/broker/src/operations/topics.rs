@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Arguments, Binding, Command, DeclareQueue, Queue, Resource, Value, Verb};
-use warren_replication::types::{Assignment, NodeId, Process, QueueId};
+use warren_types::{Assignment, NodeId, Process, QueueId};
 
 use super::{OperationError, Operations};
 

@@ -5,7 +5,7 @@ use warren_catalog::{
     Bind, Binding, Command, DeclareExchange, DeclareQueue, DeprecatedFeature, Destination, DestinationName,
     ExchangeKind, Owner, Refusal, Resource, State, Verb,
 };
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::mqtt::check_filter;
 use super::{Access, OperationError, SELECTOR, selectors};

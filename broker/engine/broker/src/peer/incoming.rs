@@ -11,7 +11,7 @@ use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
 use warren_peer::turns::{Decoder, Frame};
 use warren_peer::{direct, messages};
-use warren_replication::types::{NodeId, Process};
+use warren_types::{NodeId, Process};
 
 use super::state::{Stale, Taken};
 use super::{Inner, PROTOCOL, Weight};

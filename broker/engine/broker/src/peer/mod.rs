@@ -36,9 +36,9 @@ use warren_memory::{Budget, Purpose};
 use warren_peer::direct::DirectMessage;
 use warren_peer::subscribers::Notice;
 use warren_queue_messages::{QueueMessage, ToEntry};
-use warren_replication::types::{NodeId, Process, QueueId};
 use warren_store::ClusterId;
 use warren_trust::{Stream, Trust};
+use warren_types::{NodeId, Process, QueueId};
 
 pub use outgoing::LinkHandle;
 pub use state::LinkView;

@@ -24,7 +24,7 @@ use warren_peer::link::{Direct, Hello, LinkAnswer, Turn};
 use warren_peer::subscribers::{self, Notice};
 use warren_peer::{direct, messages, turns};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::{Inner, LinkConfig, PROTOCOL, TURN_BYTES, Weight, frames, grpc};
 

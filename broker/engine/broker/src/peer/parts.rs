@@ -11,7 +11,7 @@ use warren_memory::Reservation;
 use warren_peer::link::Turn;
 use warren_peer::{messages, turns};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{MAX_MESSAGE_BYTES, TURN_BYTES};
 

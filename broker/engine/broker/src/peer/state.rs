@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use warren_peer::direct::DirectMessage;
 use warren_peer::subscribers::Notice;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::LinkEvents;
 use super::outgoing::{LinkHandle, SendQueue};

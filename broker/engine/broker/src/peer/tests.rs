@@ -19,8 +19,8 @@ use warren_peer::link::{Hello, Turn};
 use warren_peer::messages;
 use warren_queue_messages::QueueMessage;
 use warren_replication::message::MirrorMessage;
-use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Process, QueueId, Version};
 use warren_store::ClusterId;
+use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Process, QueueId, Version};
 
 use super::{LinkConfig, LinkEvents, LinkHandle, Links, PROTOCOL, TURN_BYTES, frames, grpc};
 

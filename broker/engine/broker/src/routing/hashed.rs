@@ -120,7 +120,7 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
 mod tests {
     use warren_amqp::{FieldTable, Value};
     use warren_convert::Metadata;
-    use warren_replication::types::QueueId;
+    use warren_types::QueueId;
 
     use super::*;
     use crate::ports::Addressed;

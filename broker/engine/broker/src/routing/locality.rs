@@ -3,7 +3,7 @@
 
 use rustc_hash::FxHashMap;
 use warren_catalog::{Change, Destination, ExchangeKind, State};
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 /// This node's role for a queue. A greater value is preferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

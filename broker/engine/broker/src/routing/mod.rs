@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use warren_catalog::{Change, State};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::delivery::mqtt::Subscribers;
 use crate::ports::{Addressed, Route, Routing};

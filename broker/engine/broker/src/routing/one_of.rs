@@ -69,7 +69,7 @@ fn random() -> u64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use warren_replication::types::QueueId;
+    use warren_types::QueueId;
 
     use super::*;
 

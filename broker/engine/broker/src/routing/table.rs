@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 use warren_catalog::{Arguments, Change, Destination, Exchange as Declared, ExchangeKind, HashOn, Queue, State};
 use warren_catalog::{Capability, links};
 use warren_mqtt::topic::{self, TopicTree};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::direct::Direct;
 use super::fanout::Fanout;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 use warren_catalog::Destination;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// A set of destinations. Most have only one member and need no allocation.
 #[derive(Debug, Default, PartialEq, Eq)]

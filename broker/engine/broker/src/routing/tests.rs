@@ -10,7 +10,7 @@ use warren_catalog::{
 };
 use warren_convert::Metadata;
 use warren_policy::PolicySource;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
+use warren_types::{Boot, Incarnation, NodeId, Process, QueueId};
 
 use super::Routes;
 use crate::ports::Routing;

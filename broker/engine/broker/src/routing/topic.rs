@@ -150,7 +150,7 @@ impl Node {
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
     use proptest::prelude::*;
-    use warren_replication::types::QueueId;
+    use warren_types::QueueId;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use rustc_hash::FxHashMap;
 use warren_memory::{Budget, Pool, Purpose, Reservation};
 use warren_queue_messages::QueueMessage;
 use warren_replication::message::MirrorMessage;
-use warren_replication::types::{Index, Moment, NodeId, QueueId};
 use warren_shard::Shard;
 use warren_shard::step::{Input, Outlet};
+use warren_types::{Index, Moment, NodeId, QueueId};
 
 use super::now;
 use super::read_queue::Read;

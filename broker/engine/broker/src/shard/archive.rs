@@ -4,9 +4,9 @@ use bytes::Bytes;
 use warren_bucket::Bucket;
 use warren_replication::archive::{ArchivedCheckpoint, Change};
 use warren_replication::record;
-use warren_replication::types::{Epoch, Index, QueueId};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{ArchiveProgress, Input};
+use warren_types::{Epoch, Index, QueueId};
 
 use super::mailbox::Mail;
 use super::{Shards, clock};

@@ -4,8 +4,8 @@ use rustc_hash::FxHashMap;
 use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, QueueId, Session};
 use warren_shard::step::Local;
+use warren_types::{Offset, QueueId, Session};
 
 /// Requests to queues, in order. Requests of one kind to one queue are merged.
 #[derive(Debug, Default)]
@@ -127,7 +127,7 @@ impl Batch {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Process};
 
     use super::*;
 

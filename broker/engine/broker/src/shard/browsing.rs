@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 use warren_convert::CODEC;
 use warren_message::{EncodedEnvelope, Message};
 use warren_replication::exit::Exit;
-use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
 use warren_shard::step::{Input, Listed, MessageState, Selection};
+use warren_types::{Offset, QueueId};
 
 use super::Shards;
 use super::lookup::look_up;

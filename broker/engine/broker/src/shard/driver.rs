@@ -14,10 +14,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use warren_membership::invariant_checks::InvariantChecks;
 use warren_queue::DeadLetter;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Moment, NodeId, QueueId};
 use warren_shard::Shard;
 use warren_shard::step::{AlarmKind, Effects, Input, QueueInfo, QueueStatus, ToChannel};
 use warren_store::{GroupCommit, Submission};
+use warren_types::{Moment, NodeId, QueueId};
 
 use super::accounts::{Accounts, is_sheddable};
 use super::longest_turn::LongestTurn;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 const MINUTE: u64 = 60_000_000;
 

@@ -8,7 +8,7 @@ use warren_convert::CODEC;
 use warren_message::Message;
 use warren_replication::record;
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::Shards;
 use crate::storage::integrity::{LogReader, ReadError};

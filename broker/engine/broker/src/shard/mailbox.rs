@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::Shard;
 use warren_shard::step::{Input, QueueStatus};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::reader::Completed;
 use crate::peer::LinkHandle;

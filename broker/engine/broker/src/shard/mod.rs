@@ -43,9 +43,9 @@ use warren_membership::clock::read as clock;
 use warren_memory::{Budget, Pool, Purpose};
 use warren_message::RemoteQueue;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Damage, Moment, NodeId, Process, QueueId};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueStatus};
 use warren_store::{CommitStats, Done, GroupCommit, LogStore, StoreError, is_shortage, is_table_damage};
+use warren_types::{Damage, Moment, NodeId, Process, QueueId};
 
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::traces::Traces;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_replication::positions::StoredPosition;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::Shards;
 

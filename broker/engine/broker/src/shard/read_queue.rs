@@ -100,7 +100,7 @@ impl ReadQueue {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Index, NodeId, QueueId};
+    use warren_types::{Index, NodeId, QueueId};
 
     use super::*;
 

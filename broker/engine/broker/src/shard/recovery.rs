@@ -5,8 +5,8 @@
 use warren_replication::recovery::{Recovery, RecoveryError};
 use warren_replication::replica::Replica;
 use warren_replication::settings::Settings;
-use warren_replication::types::{Damage, Process, QueueId};
 use warren_store::{LogStore, StoreError};
+use warren_types::{Damage, Process, QueueId};
 
 /// A queue's stored data is readable, but is not a log that this version understands.
 #[derive(Debug, thiserror::Error)]

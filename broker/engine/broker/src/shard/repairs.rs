@@ -1,8 +1,8 @@
 //! Connects the readers of logs to the replicas, which repair what the readers find.
 
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Position, QueueId};
 use warren_shard::step::Input;
+use warren_types::{Position, QueueId};
 
 use super::Shards;
 use super::mailbox::Mail;

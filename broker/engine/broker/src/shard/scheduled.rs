@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use warren_message::Message;
-use warren_replication::types::QueueId;
 use warren_shard::step::Scheduled;
+use warren_types::QueueId;
 
 use super::Shards;
 use super::lookup::look_up;
@@ -70,8 +70,8 @@ mod tests {
     use warren_amqp::PropertiesBuilder;
     use warren_replication::record::{self, Entry, Record};
     use warren_replication::step::Write;
-    use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, Session};
     use warren_store::{LogStore, MemoryStore};
+    use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, Session};
 
     use super::*;
     use crate::shard::lookup::READ_BYTES;

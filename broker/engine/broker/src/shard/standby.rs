@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use warren_replication::record;
-use warren_replication::types::{Position, QueueId};
 use warren_shard::standby::{Contents, Query, Snapshot, Update};
 use warren_shard::step::Input;
+use warren_types::{Position, QueueId};
 
 use super::mailbox::Mail;
 use super::{Shards, now};

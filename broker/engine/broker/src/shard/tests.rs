@@ -18,11 +18,11 @@ use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
-use warren_replication::types::{
-    Assignment, Boot, Damage, Epoch, Incarnation, Index, NodeId, Offset, Process, QueueId, Session, Version,
-};
 use warren_shard::step::{CatalogRequest, Input, Local, QueueInfo, QueueStatus, ToChannel};
 use warren_store::{ClusterId, LogStore, MemoryStore, Options, open};
+use warren_types::{
+    Assignment, Boot, Damage, Epoch, Incarnation, Index, NodeId, Offset, Process, QueueId, Session, Version,
+};
 
 use super::{CatalogRequests, Shards, ShardsConfig, now};
 use crate::delivery::events;

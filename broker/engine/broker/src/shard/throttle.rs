@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::ReadRequest;
+use warren_types::{NodeId, QueueId};
 
 use super::read_queue::Read;
 
@@ -120,8 +120,8 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::Index;
     use warren_shard::step::CatchUp;
+    use warren_types::Index;
 
     use super::*;
 

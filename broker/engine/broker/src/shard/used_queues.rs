@@ -1,7 +1,7 @@
 //! The queues that a channel has used, for example to notify them when it closes.
 
 use rustc_hash::FxHashMap;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The minimum size at which deleted queues are removed.
 const MIN_SWEEP: usize = 64;

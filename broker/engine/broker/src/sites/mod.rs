@@ -12,7 +12,7 @@ use warren_convert::amqp091::authority;
 use warren_fields::FieldTable;
 use warren_policy::{Link, Scope, Sites};
 pub use warren_queue::ONLY_RESERVED;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The component of the parameter that drains this site. Each vhost has its own.
 const DRAIN: &str = "site-drain";

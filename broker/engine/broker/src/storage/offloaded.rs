@@ -19,7 +19,7 @@ use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{Run, WriterId};
 use warren_replication::record;
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use crate::monitoring::incidents::{IncidentKind, Incidents};
 pub(crate) use message_index::IndexRead;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_catalog::State;
 use warren_convert::CODEC;
 use warren_message::{Message, Sender};
-use warren_replication::types::{QueueId, SessionKind};
+use warren_types::{QueueId, SessionKind};
 
 use super::local_channel::{Answer, LocalChannel};
 use super::{moved_now, redrive};

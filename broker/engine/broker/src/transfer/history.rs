@@ -10,7 +10,7 @@ use warren_catalog::{Bind, Command, DestinationName, history};
 use warren_convert::{Metadata, mqtt};
 use warren_message::Message;
 use warren_queue_messages::ReadFrom;
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 use crate::delivery::mqtt::Outbox;
 use crate::ports::{Addressed, Broker, Proposal, ProposalError};

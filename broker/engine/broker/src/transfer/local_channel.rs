@@ -10,8 +10,8 @@ use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::keys::Key;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Confirm, Offset, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, Refusal, ToChannel};
+use warren_types::{Confirm, Offset, QueueId, Session, SessionKind};
 
 use crate::delivery::events;
 use crate::operations::Published;

@@ -37,8 +37,8 @@ use tokio::sync::mpsc;
 use warren_membership::clock;
 use warren_message::{Envelope, History};
 use warren_queue::DeadLetter;
-use warren_replication::types::QueueId;
 use warren_shard::step::{Input, Transfers};
+use warren_types::QueueId;
 
 pub use task::run;
 

@@ -14,8 +14,8 @@ use warren_message::{Message, Origin, RemoteQueue};
 use warren_policy::QueueType;
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::exit::Exit;
-use warren_replication::types::{Epoch, Offset, QueueId, Session};
 use warren_shard::step::{Deferral, Input, Local, Obstacle, Progress, ToChannel, Transfer, Transfers, exit_of};
+use warren_types::{Epoch, Offset, QueueId, Session};
 
 use super::local_channel::publish_answer;
 use super::{Moves, Reports, death, exempt_from_deduplication, notice};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::mpsc;
-use warren_replication::types::{Process, Session};
+use warren_types::{Process, Session};
 
 use super::mover::{Mover, Outgoing};
 use super::{Moves, Reports};

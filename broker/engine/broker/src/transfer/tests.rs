@@ -12,9 +12,9 @@ use warren_convert::view::mark;
 use warren_message::Message;
 use warren_queue::{DeadLetter, Reason};
 use warren_replication::exit::Exit;
-use warren_replication::types::Confirm;
-use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
 use warren_shard::step::{Deferral, Input, Local, Obstacle, Refusal, Resumption, ToChannel, Transfer, Transfers};
+use warren_types::Confirm;
+use warren_types::{Boot, Epoch, Incarnation, NodeId, Offset, Process, QueueId, Session};
 
 use super::Moves;
 use super::mover::Mover;

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Command, Refusal};
 use warren_queue_messages::Closing;
-use warren_replication::types::QueueId;
 use warren_shard::step::{Local, ToChannel};
+use warren_types::QueueId;
 
 use crate::context::{Context, ProposalResult};
 

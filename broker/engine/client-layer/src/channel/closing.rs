@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashSet;
 use warren_memory::Reservation;
-use warren_replication::types::QueueId;
 use warren_shard::step::Local;
+use warren_types::QueueId;
 
 use super::Channel;
 use super::barrier::Barrier;

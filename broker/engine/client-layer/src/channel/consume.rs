@@ -12,8 +12,8 @@ use warren_convert::view::origin;
 use warren_fields::{FieldTable, ShortStr};
 use warren_message::RemoteQueue;
 use warren_queue_messages::{ConsumerSpec, Flow, Standing};
-use warren_replication::types::QueueId;
 use warren_shard::step::Local;
+use warren_types::QueueId;
 
 use super::barrier::Barrier;
 use super::{Channel, Pending, Reply, Sink};

@@ -3,8 +3,8 @@
 use warren_broker::delivery::parked::HasMessage;
 use warren_message::Message;
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
+use warren_types::{Offset, QueueId};
 
 use super::unacked::UnackedDelivery;
 use super::{Channel, Delivery, Fetched, Pending, Place, Reply, Sink};

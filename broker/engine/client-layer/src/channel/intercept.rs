@@ -3,7 +3,7 @@
 use warren_broker::operations::OperationError;
 use warren_convert::{Incoming, intercept};
 use warren_message::Message;
-use warren_replication::types::SessionKind;
+use warren_types::SessionKind;
 
 use super::{Channel, Sink};
 use crate::context::Context;

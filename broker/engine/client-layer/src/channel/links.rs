@@ -3,7 +3,7 @@
 use warren_convert::view::origin;
 use warren_convert::{CODEC, stored};
 use warren_message::{Message, Origin, RemoteQueue};
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 use super::{Channel, Sink};
 

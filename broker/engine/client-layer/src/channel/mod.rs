@@ -39,9 +39,9 @@ use warren_broker::operations::PublishRouter;
 use warren_broker::shard::used_queues::UsedQueues;
 pub use warren_convert::view::Publish;
 use warren_fields::ShortStr;
-use warren_replication::types::{Offset, Session};
 use warren_shard::shares::Shares;
 use warren_shard::step::ToChannel;
+use warren_types::{Offset, Session};
 
 pub(crate) use self::unacked::Stamp;
 pub use crate::confirms::Confirm;

@@ -7,8 +7,8 @@ use warren_broker::operations::OperationError;
 use warren_fields::ShortStr;
 use warren_queue_messages::{Expected, NamedAnswer, NamedRequest};
 use warren_replication::positions::StoredPosition;
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
+use warren_types::{Offset, QueueId};
 
 use super::{Channel, Sink};
 use crate::context::Context;

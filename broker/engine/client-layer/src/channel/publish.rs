@@ -13,8 +13,8 @@ use warren_convert::stored::StoredPublish;
 use warren_convert::view::{hidden, schedule};
 use warren_convert::{Incoming, Metadata};
 use warren_message::Message;
-use warren_replication::types::{QueueId, SessionKind};
 use warren_shard::step::Refusal;
+use warren_types::{QueueId, SessionKind};
 
 use super::{Channel, Confirm, Pending, Publish, Rejection, Sink};
 use crate::context::{Context, Fanout, no_lease};

@@ -3,8 +3,8 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 use warren_message::Annotation;
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
+use warren_types::{Offset, QueueId};
 
 use super::barrier::Barrier;
 use super::stream_consumers::StreamConsumers;

@@ -6,8 +6,8 @@
 use rustc_hash::FxHashSet;
 use warren_convert::Incoming;
 use warren_message::Annotation;
-use warren_replication::types::{Offset, QueueId};
 use warren_shard::step::Local;
+use warren_types::{Offset, QueueId};
 
 use super::barrier::Barrier;
 use super::settle::{Disposition, dispose};

@@ -5,7 +5,7 @@ use warren_convert::view::counts::Counts;
 use warren_convert::view::delivery;
 use warren_fields::ShortStr;
 use warren_message::Message;
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 use super::PositionAnswer;
 use crate::confirms::Confirm;

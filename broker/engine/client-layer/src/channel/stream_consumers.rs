@@ -7,8 +7,8 @@ use warren_broker::shard::used_queues::UsedQueues;
 use warren_convert::view::{mark, notify};
 use warren_message::{Malformed, Message};
 use warren_queue_messages::{ReadFrom, Reading};
-use warren_replication::types::{Offset, QueueId};
 use warren_selector::Selector;
+use warren_types::{Offset, QueueId};
 
 use super::deliver::Arrival;
 use super::{Channel, Sink};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_broker::delivery::consumer_timeout;
-use warren_replication::types::QueueId;
 use warren_shard::step::Local;
+use warren_types::QueueId;
 
 use super::{Channel, Pending, Sink};
 use crate::context::Context;

@@ -5,8 +5,8 @@ use warren_broker::operations::{Change, OperationError, Operations, Present};
 use warren_broker::ports::ProposalError;
 use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};
 use warren_queue_messages::Closing;
-use warren_replication::types::{Epoch, QueueId, Version};
 use warren_shard::step::Local;
+use warren_types::{Epoch, QueueId, Version};
 
 use super::consume::unique_name;
 use super::{Channel, Pending, Reply, Sink};

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashSet;
 use warren_memory::Reservation;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::barrier::Barrier;
 use super::publish::Routed;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 use crate::error::ChannelError;
 use crate::report::Holdings;

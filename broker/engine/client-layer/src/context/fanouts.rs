@@ -10,8 +10,8 @@ use std::task::{Poll, ready};
 use warren_broker::shard::batch::Batch;
 use warren_memory::Reservation;
 use warren_message::Message;
-use warren_replication::types::{QueueId, Session};
 use warren_shard::step::Local;
+use warren_types::{QueueId, Session};
 
 use super::Context;
 use crate::intake::ALLOWANCE;

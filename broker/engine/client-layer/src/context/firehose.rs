@@ -7,8 +7,8 @@ use warren_broker::monitoring::firehose::Traced;
 use warren_broker::shard::used_queues::UsedQueues;
 use warren_convert::view;
 use warren_message::Message;
-use warren_replication::types::{QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{QueueId, Session};
 
 use super::{Context, QueueEvents};
 use crate::confirms::ConfirmTracker;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use tokio::time::{Instant, timeout_at};
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::Context;
 use crate::error::ChannelError;

@@ -30,8 +30,8 @@ use warren_catalog::{Command, Outcome, Owner};
 use warren_memory::Purpose;
 use warren_message::Message;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::types::{Process, QueueId, Session, SessionKind};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Process, QueueId, Session, SessionKind};
 
 use crate::channel::Stamp;
 use crate::clients::Clients;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use warren_broker::operations::{Access, Change, OperationError, Operations, Present};
 use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, DeclareQueue, Outcome, Owner, Refusal};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Context, no_lease};
 use crate::channel::Declare;

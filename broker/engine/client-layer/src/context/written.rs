@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use warren_broker::shard::batch::Batch;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// The deliveries in a connection's output buffer.
 #[derive(Debug, Default)]

@@ -27,7 +27,7 @@ pub use warren_queue_messages::{
     Bounds, Expected, Fetch, Fetched, Import, Isolation, ProducerInfo, Start, Stored, StreamFilter, TransactionId,
 };
 pub use warren_replication::positions::{Author, Role, StoredPosition};
-pub use warren_replication::types::{Offset, QueueId};
+pub use warren_types::{Offset, QueueId};
 
 use crate::clients::Clients;
 use crate::context::Context;

@@ -22,8 +22,8 @@ use warren_broker::shard::used_queues::UsedQueues;
 use warren_memory::Purpose;
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
-use warren_replication::types::{Confirm, Offset, QueueId, Session};
 use warren_shard::step::{Local, ToChannel};
+use warren_types::{Confirm, Offset, QueueId, Session};
 
 use crate::clients::Clients;
 

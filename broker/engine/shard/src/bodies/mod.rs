@@ -15,7 +15,7 @@ use warren_message::Message;
 use warren_queue::Counts;
 use warren_ranges::RangeSet;
 use warren_replication::record;
-use warren_replication::types::Index;
+use warren_types::Index;
 
 use crate::budget::Budget;
 use crate::seek::{ReadTarget, Seek};

@@ -7,7 +7,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 use warren_message::{Message, Part, Producer};
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 #[derive(Debug, Default)]
 pub(super) struct AbortMarkers {

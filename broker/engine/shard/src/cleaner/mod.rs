@@ -12,7 +12,7 @@ use bytes::Bytes;
 use warren_queue::{Capability, KeyCompaction, Rules};
 use warren_queue_messages::Bounds;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Clock, Index, Moment, Offset, Position};
+use warren_types::{Clock, Index, Moment, Offset, Position};
 
 use crate::leader::Log;
 use crate::leader::stream::bounds;

@@ -15,7 +15,7 @@ use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Edit};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Offset};
+use warren_types::{Index, Offset};
 
 use super::aborts::AbortMarkers;
 use super::{Clean, Features};

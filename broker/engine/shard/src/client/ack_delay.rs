@@ -54,7 +54,7 @@ impl AckDelay {
 #[cfg(test)]
 mod tests {
     use warren_queue_messages::ConsumerKey;
-    use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Process};
 
     use super::*;
 

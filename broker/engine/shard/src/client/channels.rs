@@ -80,7 +80,7 @@ impl Channel {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+    use warren_types::{Boot, Incarnation, NodeId, Process};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_queue::Cause;
 use warren_queue_messages::{ConsumerKey, Declined, ToLeader};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::QueueClient;
 

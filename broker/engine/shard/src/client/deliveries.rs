@@ -5,7 +5,7 @@ use warren_message::Message;
 use warren_queue::Cause;
 use warren_queue_messages::{ConsumerKey, Delivery, ReadFrom, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 use super::held::HeldState;
 use super::{QueueClient, Replies};

@@ -2,7 +2,7 @@
 
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec};
-use warren_replication::types::{Moment, Offset, Session};
+use warren_types::{Moment, Offset, Session};
 
 use super::QueueClient;
 use super::held::HeldState;

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Cause, Rules};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Moment, NodeId, Offset, QueueId, SessionKind};
+use warren_types::{Moment, NodeId, Offset, QueueId, SessionKind};
 
 use crate::pacing::Pacing;
 use crate::settings::Settings;

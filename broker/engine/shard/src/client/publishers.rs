@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, Message};
 use warren_queue_messages::ToLeader;
-use warren_replication::types::{Confirm, Moment, QueueId, Session, SessionKind};
+use warren_types::{Confirm, Moment, QueueId, Session, SessionKind};
 
 use super::Replies;
 use super::inspection::Unanswered;

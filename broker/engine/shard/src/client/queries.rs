@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use warren_queue_messages::{Fetch, NamedRequest, ONLY_WAITS, ToLeader};
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::{QueueClient, Replies};
 use crate::step::ToChannel;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use warren_queue::{Cause, Rules};
 use warren_queue_messages::{ConsumerKey, ToLeader};
-use warren_replication::types::{Moment, Offset, Session};
+use warren_types::{Moment, Offset, Session};
 
 use super::queries::QueryKind;
 use super::{Consumer, QueueClient};

@@ -1,7 +1,7 @@
 //! Releases the messages for the leader, in order, as far as [pacing](crate::pacing) allows.
 
 use warren_queue_messages::ToLeader;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::QueueClient;
 use super::publishers::size;

@@ -3,7 +3,7 @@
 //! share.
 
 use warren_queue_messages::{ConsumerKey, Share, ToLeader};
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::{QueueClient, Replies};
 use crate::step::ToChannel;

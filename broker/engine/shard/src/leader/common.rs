@@ -7,7 +7,7 @@ use warren_queue::Rules;
 use warren_queue_messages::{NamedRequest, ToEntry, ToLeader};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::{Committed, Proposal};
-use warren_replication::types::{Epoch, Moment, NodeId, Process, Session};
+use warren_types::{Epoch, Moment, NodeId, Process, Session};
 
 use super::drains::Drains;
 use super::exemption::Limits;

@@ -8,7 +8,7 @@ use warren_replication::exit::Exit;
 use warren_replication::notes::Notes;
 use warren_replication::producers::{ProducerState, Producers};
 use warren_replication::step::{Proposal, Terms};
-use warren_replication::types::{Offset, Process, Session, SessionKind};
+use warren_types::{Offset, Process, Session, SessionKind};
 
 use super::Log;
 use crate::dedup_keys;

@@ -8,7 +8,7 @@ use warren_queue::{Capability, Rules};
 use warren_replication::notes::{Exemption, Note, Notes};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::leader::Log;
 

@@ -3,7 +3,7 @@
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Proposal};
-use warren_replication::types::{Clock, Index, Session};
+use warren_types::{Clock, Index, Session};
 
 /// The replica whose log the leader writes.
 pub(crate) struct Log<'a> {

@@ -16,7 +16,7 @@ use warren_message::Message;
 use warren_queue_messages::{ToEntry, ToLeader};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Committed;
-use warren_replication::types::{Boot, Clock, NodeId, Process};
+use warren_types::{Boot, Clock, NodeId, Process};
 
 use crate::budget::Budget;
 use crate::cluster::Cluster;

@@ -8,7 +8,7 @@ use warren_message::{Codec, Message};
 use warren_queue::{RetentionMode, Rules};
 use warren_replication::replica::Replica;
 use warren_replication::step::Terms;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::leader::Log;
 

@@ -19,7 +19,7 @@ use warren_replication::producers::{MAX_TRANSACTIONS, ProducerState, Verdict};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Index, NodeId, Offset, Process};
+use warren_types::{Index, NodeId, Offset, Process};
 
 use crate::dedup_keys;
 use crate::leader::stream::bounds;

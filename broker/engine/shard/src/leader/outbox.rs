@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
-use warren_replication::types::{Confirm, Offset, Process, Session};
+use warren_types::{Confirm, Offset, Process, Session};
 
 /// One outbox for each process with messages to send, ascending. Between turns it takes no memory.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use warren_message::{Message, Origin, RemoteQueue, Sender};
 use warren_replication::step::{Proposal, Terms};
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use crate::leader::Log;
 use crate::settings::Settings;

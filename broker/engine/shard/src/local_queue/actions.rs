@@ -5,7 +5,7 @@ use std::sync::Arc;
 use warren_queue::{Capability, Kind, StreamRules};
 use warren_queue_messages::{QueueMessage, ToEntry};
 use warren_replication::step::{Action, Conflict, Proposal};
-use warren_replication::types::{Damage, Index, Process};
+use warren_types::{Damage, Index, Process};
 
 use super::{LocalQueue, Reader, Turn, needs_lease};
 use crate::formats;

@@ -3,7 +3,7 @@
 use warren_queue::Kind;
 use warren_replication::archive::{Change, LocalLimit};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Epoch, Offset};
+use warren_types::{Epoch, Offset};
 
 use super::{LocalQueue, Turn};
 use crate::message_index::IndexRequest;

@@ -6,7 +6,7 @@ use warren_queue::{Capability, Kind};
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::{LocalQueue, Turn};
 use crate::handover::{Handover, HandoverRequest};

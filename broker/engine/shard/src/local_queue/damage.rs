@@ -2,7 +2,7 @@
 
 use warren_replication::replica::StoredLog;
 use warren_replication::step::Event;
-use warren_replication::types::Position;
+use warren_types::Position;
 
 use super::{LocalQueue, Turn};
 

@@ -1,7 +1,7 @@
 //! The end of a queue's turn.
 
 use warren_queue_messages::QueueMessage;
-use warren_replication::mutation::{self, Mutation};
+use warren_types::mutation::{self, Mutation};
 
 use super::{LocalQueue, Turn, needs_lease};
 use crate::leader::queue::Leader;

@@ -7,7 +7,7 @@
 //! A sleeping queue reports its status from cached statistics. It learns of a node failure only when it wakes, unless it
 //! is a leader with remote clients or an out-of-sync mirror. In the simulator, queues sleep at every opportunity.
 
-use warren_replication::types::{Moment, NodeId, Process};
+use warren_types::{Moment, NodeId, Process};
 
 use super::{LocalQueue, Turn};
 use crate::leader::LeaderSide;

@@ -21,10 +21,10 @@ use warren_queue::{Capability, Rules};
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_replication::types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
 
 use crate::budget::{Budget, Held};
 use crate::cleaner::Cleaner;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use warren_replication::record;
 use warren_replication::replica::Replica;
 use warren_replication::step::Event;
-use warren_replication::types::{Index, NodeId, QueueId};
+use warren_types::{Index, NodeId, QueueId};
 
 use super::{LocalQueue, LocalReplica, Turn};
 use crate::cleaner::{CleanerSlot, Features};

@@ -2,7 +2,7 @@
 //!
 //! A *retained* replica takes no part in the protocol. It is used again if the catalog lists this node again.
 
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::{LocalQueue, Turn};
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 use warren_queue_messages::{ConsumerSpec, Flow, Share, Standing};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::{ChannelKey, Context};
 use crate::client::{ClientRequest, QueueClient};

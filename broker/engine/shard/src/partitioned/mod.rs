@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use warren_queue::Rules;
-use warren_replication::types::{Confirm, Moment, NodeId, QueueId};
+use warren_types::{Confirm, Moment, NodeId, QueueId};
 
 use crate::client::{ClientRequest, QueueClient, Replies};
 use crate::settings::Settings;

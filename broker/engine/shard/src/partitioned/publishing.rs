@@ -6,7 +6,7 @@ use fnv::FnvHasher;
 use warren_message::{Codec, Message};
 use warren_queue::Rules;
 use warren_queue::partition::jump_hash;
-use warren_replication::types::{Session, SessionKind};
+use warren_types::{Session, SessionKind};
 
 use super::{Context, Partitioned};
 use crate::dedup_keys;

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use warren_queue_messages::{Closing, ConsumerKey};
-use warren_replication::types::{Epoch, Version};
+use warren_types::{Epoch, Version};
 
 use super::{ChannelKey, Context, Partitioned};
 use crate::step::{Local, ToChannel};

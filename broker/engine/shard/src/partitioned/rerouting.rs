@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use warren_message::Message;
 use warren_ranges::RangeSet;
-use warren_replication::types::{Moment, Session};
+use warren_types::{Moment, Session};
 
 use super::queries::Goal;
 use super::{ChannelKey, Context, Partitioned};

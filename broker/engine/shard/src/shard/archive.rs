@@ -1,7 +1,7 @@
 //! The archiver's view of a shard (§7.1). None of these calls wakes a queue.
 
 use warren_replication::replica::Replica;
-use warren_replication::types::{Epoch, QueueId};
+use warren_types::{Epoch, QueueId};
 
 use super::Shard;
 use crate::message_index::IndexRequest;

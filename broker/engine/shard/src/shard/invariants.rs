@@ -2,7 +2,7 @@
 
 use warren_queue::Queue;
 use warren_replication::replica::Replica;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::Shard;
 use crate::local_queue::LocalQueue;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use super::Shard;
 use crate::local_queue::{LocalQueue, Notify};

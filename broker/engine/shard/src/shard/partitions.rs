@@ -3,7 +3,7 @@
 //! Replies of partitions are set aside during a turn, because the lease check may still withdraw them. Merging them
 //! can cause further requests, which begin the next turn.
 
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::Shard;
 use crate::client::{ClientRequest, Replies};

@@ -1,7 +1,7 @@
 //! Ticks and timers. Busy queues get ticks, others have timers, and idle ones go to sleep.
 
 use warren_replication::step::Event;
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::Shard;
 use crate::local_queue::LocalQueue;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use warren_replication::archive::Archive;
-use warren_replication::types::{Epoch, Index};
+use warren_types::{Epoch, Index};
 
 /// The archiver's view of a queue that this process leads, and that is archived or has an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

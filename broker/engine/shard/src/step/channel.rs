@@ -4,7 +4,7 @@ use warren_message::{Annotation, Message};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, Fetch, Fetched, NamedAnswer, NamedRequest, Share};
 use warren_replication::message::SettleReason;
 use warren_replication::reserved::Reservation;
-use warren_replication::types::{Confirm, Offset, QueueId, Session};
+use warren_types::{Confirm, Offset, QueueId, Session};
 
 /// A channel's request to one queue.
 ///

@@ -2,7 +2,7 @@
 
 use warren_message::Annotation;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::types::Index;
+use warren_types::Index;
 
 /// Which messages of a queue are listed. All but `Only` give at most `limit`, beginning with the offset `from`.
 #[derive(Clone, Debug, PartialEq, Eq)]

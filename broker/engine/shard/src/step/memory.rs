@@ -1,6 +1,6 @@
 //! The types by which a shard and its driver keep the node within its memory budget.
 
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 /// A way by which bodies leave a shard. The driver limits the bytes in each, for all shards together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use warren_queue_messages::ConsumerKey;
 use warren_replication::counters::{Counters, EngineCounters};
 use warren_replication::exit::Exits;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Damage, Lag, NodeId, QueueId};
+use warren_types::{Damage, Lag, NodeId, QueueId};
 
 use super::ArchiveStatus;
 

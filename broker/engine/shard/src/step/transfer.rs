@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue::Reason;
 use warren_replication::exit::Exit;
-use warren_replication::types::{Epoch, Offset, QueueId};
+use warren_types::{Epoch, Offset, QueueId};
 
 /// A message for the mover: a dead letter, a delayed message that is due, or a message whose publisher has requested a
 /// notification (`x-notify`). It stays in the queue, unavailable to consumers, until [`super::Input::Transferred`]. A

@@ -6,9 +6,9 @@ use warren_queue_messages::{
     ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Delivery, QueueMessage, Share, ToEntry, ToLeader,
 };
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Clock, Confirm, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::step::{Effects, Input, Local, QueueInfo, ToChannel};
 use warren_shard::{Settings, Shard};
+use warren_types::{Clock, Confirm, Epoch, Moment, Offset, QueueId, Session};
 
 use crate::{ME, PEER as LEADER, QUEUE, queue_info};
 

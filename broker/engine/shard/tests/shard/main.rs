@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use warren_queue::Rules;
 use warren_replication::archive::{Change, WriterId};
-use warren_replication::types::{Assignment, Boot, Epoch, Incarnation, NodeId, Process, QueueId, Version};
 use warren_shard::step::{Input, QueueInfo};
+use warren_types::{Assignment, Boot, Epoch, Incarnation, NodeId, Process, QueueId, Version};
 
 const QUEUE: QueueId = QueueId(1);
 const ME: Process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };

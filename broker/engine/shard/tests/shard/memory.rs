@@ -8,9 +8,9 @@ use warren_message::Message;
 use warren_queue::{Kind, Rules, StreamRules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Start};
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Moment, Process, QueueId, Session};
 use warren_shard::step::{Effects, Input, Local, Outlet, QueueInfo, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
+use warren_types::{Clock, Moment, Process, QueueId, Session};
 
 use crate::{ME, PEER};
 

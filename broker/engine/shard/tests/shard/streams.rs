@@ -18,10 +18,10 @@ use warren_queue::{FORMAT_6, KeyCompaction, Kind, Rules, StreamRules};
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Fetch, Fetched, NamedAnswer, ReadFrom, Reading, Start};
 use warren_replication::record;
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Index, Moment, Offset, Session, SessionKind};
 use warren_selector::{Dialect, Selector};
 use warren_shard::step::{Effects, Input, Local, QueueStatus, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
+use warren_types::{Clock, Index, Moment, Offset, Session, SessionKind};
 
 use crate::{ME, QUEUE, queue_info};
 

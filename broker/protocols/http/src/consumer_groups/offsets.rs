@@ -5,8 +5,8 @@ use bytes::Bytes;
 use warren_catalog::{State, Verb};
 use warren_client_layer::streams::{Author, Fetch, Isolation, Role, Start, Stream, StreamError, Streams};
 use warren_http_client::model::{ConsumerGroup, OffsetChange, ResetTarget};
-use warren_replication::plural;
-use warren_replication::types::Offset;
+use warren_types::Offset;
+use warren_types::plural;
 
 use super::report::partitions;
 

@@ -10,8 +10,8 @@ use warren_client_layer::Registry;
 use warren_client_layer::report::ConnectionReport;
 use warren_coordinator::stored_group;
 use warren_http_client::model::{ConsumerGroup, GroupMember, GroupPartition};
-use warren_replication::types::QueueId;
 use warren_service::{Cluster, Queues};
+use warren_types::QueueId;
 
 /// The name of RabbitMQ's stream protocol.
 const STREAM: &str = "stream";

@@ -10,7 +10,7 @@ use warren_broker::ports::ProposalError;
 use warren_catalog::topics::SuperStreamCommand;
 use warren_catalog::{Capability, Command, Node, Queue, Refusal, State, Subject};
 use warren_http_client::model::QueueAction;
-use warren_replication::types::{NodeId, Process, QueueId};
+use warren_types::{NodeId, Process, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

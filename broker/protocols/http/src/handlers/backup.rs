@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use warren_backup::{Chunks, RestoreRequest, RestoredRanges, Scope, Share};
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::Restored;
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::{BoxFuture, PeerError};
+use warren_types::{NodeId, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

@@ -14,8 +14,8 @@ use warren_http_client::model::{
     BalanceView, DecommissionRow, ImbalanceRow, MoveRow, NodeLoadRow, RebalanceRow, RebalanceState,
 };
 use warren_membership::clock;
-use warren_replication::types::{NodeId, Process};
 use warren_service::node_name;
+use warren_types::{NodeId, Process};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

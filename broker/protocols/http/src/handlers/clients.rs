@@ -15,7 +15,7 @@ use warren_definitions::arguments::to_json;
 use warren_definitions::fields;
 use warren_definitions::fields::{Field, optional};
 use warren_metrics::node_metrics::message_counts;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult, refusal};

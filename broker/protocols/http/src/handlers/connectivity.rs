@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::state::Api;
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use warren_catalog::Queue;
 use warren_http_client::model::{Cause, LinkRow};
 use warren_links::Condition;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::auth::User;
 use crate::handlers::links;

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use warren_catalog::{self as catalog, Command, Move, Node, Pattern, Queue, State};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{DrainView, MoveRow};
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::node_name;
+use warren_types::{NodeId, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

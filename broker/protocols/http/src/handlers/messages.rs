@@ -20,7 +20,7 @@ use warren_client_layer::request::{PublishError, RequestChannel};
 use warren_definitions::arguments::{from_json, to_json};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_message::Message;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::auth::User;
 use crate::auth::audit::Entry;

@@ -14,9 +14,9 @@ use warren_memory::{Budget, Purpose};
 use warren_metrics::history::{Samples, Span};
 use warren_metrics::node_metrics::{NodeMetrics, RETAINED};
 use warren_metrics::{history, node_metrics};
-use warren_replication::types::{Process, QueueId};
 use warren_service::PeerError;
 use warren_service::{NodeStats, globals, node_name};
+use warren_types::{Process, QueueId};
 
 use crate::auth::User;
 use crate::error::ApiResult;

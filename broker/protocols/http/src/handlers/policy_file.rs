@@ -180,10 +180,10 @@ pub(crate) async fn explain(user: User, api: Api, Query(which): Query<Which>) ->
         return Ok(Json(warren_policy_file::explain(&policies, &which.vhost, &which.queue, QueueType::default())));
     };
     let mut explanation = warren_policy_file::explain_queue(&catalog, &policies, queue);
-    let names = |nodes: &mut dyn Iterator<Item = warren_replication::types::NodeId>| {
+    let names = |nodes: &mut dyn Iterator<Item = warren_types::NodeId>| {
         nodes.map(|node| node_name(&catalog, node)).collect::<Vec<_>>().join(", ")
     };
-    let zoned = |node: warren_replication::types::NodeId| {
+    let zoned = |node: warren_types::NodeId| {
         let zone = catalog.node(node).map_or("", |node| node.addresses.zone.as_str());
         let name = node_name(&catalog, node);
         if zone.is_empty() { name } else { format!("{name} (zone {zone})") }

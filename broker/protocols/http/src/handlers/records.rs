@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use warren_client_layer::streams::Streams;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_records::{Begin, Partition, Search};
-use warren_replication::plural;
+use warren_types::plural;
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

@@ -14,8 +14,8 @@ use warren_client_layer::channel::Publish;
 use warren_convert::view::{delay, schedule};
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{Rescheduling, ScheduledPage, ScheduledRow};
-use warren_replication::types::{NodeId, QueueId};
 use warren_service::PeerError;
+use warren_types::{NodeId, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult, refusal};

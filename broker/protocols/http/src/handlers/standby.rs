@@ -6,9 +6,9 @@ use axum::Json;
 use bytes::Bytes;
 use warren_definitions::fields::{Field, Kind, optional, required};
 use warren_http_client::model::{StandbyLag, StandbyView};
-use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, PeerError};
 use warren_standby::{Report, TakeOver};
+use warren_types::NodeId;
 
 use crate::auth::User;
 use crate::error::ApiResult;

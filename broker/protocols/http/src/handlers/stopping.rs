@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use warren_catalog::Queue;
 use warren_http_client::model::NodeRow;
 use warren_policy::Placement;
-use warren_replication::types::{Member, NodeId, QueueId};
 use warren_shard::step::Lagging;
+use warren_types::{Member, NodeId, QueueId};
 
 use crate::auth::User;
 use crate::handlers::health::{failed, ok};

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 use warren_catalog::{Queue, State, retention, streams};
 use warren_http_client::model::{ConsumerGroup, QueueRow, Rates};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

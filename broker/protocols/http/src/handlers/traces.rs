@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 use warren_broker::monitoring::traces::TraceRecord;
 use warren_catalog::State;
 use warren_replication::message::SettleReason;
-use warren_replication::types::NodeId;
 use warren_shard::step::TraceEvent;
+use warren_types::NodeId;
 
 use crate::auth::User;
 use crate::error::ApiResult;

@@ -13,8 +13,8 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::VerifyRequest;
-use warren_replication::types::NodeId;
 use warren_service::{BoxFuture, PeerError};
+use warren_types::NodeId;
 use warren_verification::{Reply, Request};
 
 use crate::auth::User;

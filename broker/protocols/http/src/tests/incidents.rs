@@ -2,7 +2,7 @@
 
 use warren_broker::monitoring::incidents::IncidentKind;
 use warren_broker::ports::Broker;
-use warren_replication::types::{Damage, Index};
+use warren_types::{Damage, Index};
 
 use super::*;
 

@@ -88,7 +88,7 @@ async fn every_metric_of_the_alerts_and_dashboards_exists() {
         global_messages_unroutable_dropped_total global_messages_unroutable_returned_total global_publishers";
     let served = Served::new().await;
     let queue = served.queue("orders");
-    let lag = warren_replication::types::Lag { messages: 1, bytes: 1, micros: 1 };
+    let lag = warren_types::Lag { messages: 1, bytes: 1, micros: 1 };
     let stream =
         served.queue_with("events", [("x-queue-type".to_owned(), warren_catalog::Value::text("stream"))].into());
     let lagging = QueueStatus { lags: vec![(fake::process().node, lag)], ..fake::status(queue) };

@@ -21,8 +21,6 @@ use warren_config::Dialect;
 use warren_http_client::{Client, ClientError, Target};
 use warren_message::RemoteQueue;
 use warren_metrics::Metrics;
-use warren_replication::types::NodeId;
-use warren_replication::types::QueueId;
 use warren_service::BoxFuture;
 use warren_service::testing::{self as fake, FakeCluster};
 use warren_shard::standby::{Contents, Update};
@@ -30,6 +28,8 @@ use warren_shard::step::QueueStatus;
 use warren_shard::step::Totals;
 use warren_standby::{Replicas, Standby};
 use warren_trust::Trust;
+use warren_types::NodeId;
+use warren_types::QueueId;
 
 use crate::listener::Caller;
 use crate::state::Api;

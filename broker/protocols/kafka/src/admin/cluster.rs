@@ -3,7 +3,7 @@
 use warren_broker::ports::Quorum;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{RESOURCE_BROKER, RESOURCE_TOPIC, describe_quorum, list_config_resources};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::error::Failure;
 use crate::session::{Call, broker_id, check_visible};

@@ -7,7 +7,7 @@ use warren_broker::operations::{Election, PLACEMENT_TAG, Partition};
 use warren_catalog::Command;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::elect_leaders::{PREFERRED, PartitionResult, Request, Response, TopicResult, UNCLEAN};
-use warren_replication::types::{Epoch, NodeId, QueueId};
+use warren_types::{Epoch, NodeId, QueueId};
 
 use super::reassignments::named_or_all;
 use crate::audit::Audit;

@@ -8,7 +8,7 @@ use warren_broker::operations::Topic;
 use warren_catalog::Verb;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{alter_replica_log_dirs, describe_log_dirs};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::distinct::distinct_partitions;
 use crate::error::Failure;

@@ -5,7 +5,7 @@ use warren_broker::ports::ProposalError;
 use warren_catalog::Refusal;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::{alter_partition_reassignments as alter, list_partition_reassignments as list};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::audit::Audit;
 use crate::distinct::distinct_partitions;

@@ -26,7 +26,7 @@ use warren_coordinator::limits::MAX_ID_BYTES;
 use warren_coordinator::transaction::TransactionHandle;
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::find_coordinator::{Coordinator, Request, Response};
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use crate::error::Failure;
 use crate::session::{Call, Session, broker_id};

@@ -13,7 +13,7 @@ use warren_coordinator::{Committed, GroupHandle, Offsets};
 use warren_kafka::ErrorCode;
 use warren_kafka::messages::offset_commit::{PartitionResult, TopicResult};
 use warren_kafka::messages::{offset_commit, offset_delete, offset_fetch};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::code_of;
 use crate::audit::Audit;

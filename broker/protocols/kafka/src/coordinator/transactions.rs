@@ -11,7 +11,7 @@ use warren_kafka::messages::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, init_producer_id, list_transactions,
     produce, txn_offset_commit,
 };
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::code_of;
 use super::consumer::compile;

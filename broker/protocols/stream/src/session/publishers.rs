@@ -13,9 +13,9 @@ use warren_client_layer::report::PublisherReport;
 use warren_client_layer::streams::{Stream, StreamError};
 use warren_convert::stream::{check, check_if_small};
 use warren_message::Malformed;
-use warren_replication::types::Offset;
 use warren_stream::entry::Entry;
 use warren_stream::{Code, Output, Publish, Published};
+use warren_types::Offset;
 
 use super::{BoxFuture, MAX_REFERENCE, Reply, Session};
 use crate::fault;

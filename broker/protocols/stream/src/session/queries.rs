@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tracing::warn;
 use warren_catalog::Verb;
 use warren_client_layer::streams::{Author, Fetch, Fetched, Start, Stream, StreamError};
-use warren_replication::types::Offset;
 use warren_stream::{Code, Key, OffsetSpec, Output};
+use warren_types::Offset;
 
 use super::subscriptions::start;
 use super::{MAX_REFERENCE, Reply, Session};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_client_layer::streams::{Author, QueueId, Stream, StreamError};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::BoxFuture;
 

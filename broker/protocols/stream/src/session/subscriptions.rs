@@ -10,8 +10,8 @@ use warren_catalog::Verb;
 use warren_client_layer::driver::StateMachine;
 use warren_client_layer::report::SubscriptionReport;
 use warren_client_layer::streams::{Fetch, Fetched, Reader, Start, Stream, StreamError, StreamFilter, Subscriber};
-use warren_replication::types::Offset;
 use warren_stream::{Code, OffsetSpec, Properties, Subscribe};
+use warren_types::Offset;
 
 use super::{BoxFuture, MAX_REFERENCE, Reply, Session};
 use crate::chunks::Chunks;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tracing::info;
 use warren_broker::operations::{NewPartition, OperationError, Operations, TopicError};
 use warren_catalog::{Arguments, Command, Outcome, Value};
-use warren_replication::types::{NodeId, Process};
 use warren_stream::{Broker, Code, Properties, StreamMetadata};
+use warren_types::{NodeId, Process};
 
 use super::{Reply, Session};
 use crate::fault;

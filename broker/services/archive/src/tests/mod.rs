@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Bucket, CheckpointKey, EntriesKey, keys};
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Run, WriterId};
-use warren_replication::types::{Epoch, Index, Position, QueueId};
+use warren_types::{Epoch, Index, Position, QueueId};
 
 use crate::host::Host;
 use crate::settings::millis;

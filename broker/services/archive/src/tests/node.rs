@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use warren_message::Message;
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Change, Run};
 use warren_replication::record::{self, Edit, Entry, Layout, Record};
-use warren_replication::types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
+use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
 
 use crate::host::{ClusterNode, Host};
 use crate::settings::millis;

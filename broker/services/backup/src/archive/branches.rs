@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::{Bucket, BucketError};
-use warren_replication::types::{Epoch, Index};
+use warren_types::{Epoch, Index};
 
 use super::contents::QueueRequest;
 use super::heads::Head;

@@ -11,7 +11,7 @@ use warren_convert::CODEC;
 use warren_http_client::model::{ArchiveContents, ArchivePart};
 use warren_replication::archive::Run;
 use warren_replication::record;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::branches::{self, Branches};
 use super::heads::Head;

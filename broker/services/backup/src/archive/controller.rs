@@ -10,8 +10,8 @@ use warren_bucket::{Bucket, BucketError};
 use warren_catalog::State;
 use warren_http_client::model::StalledQueue;
 use warren_membership::clock;
-use warren_replication::types::{Clock, Epoch, Moment, Process, QueueId, is_ahead};
 use warren_service::globals;
+use warren_types::{Clock, Epoch, Moment, Process, QueueId, is_ahead};
 
 use super::heads::{self, REWRITE_PERIOD};
 use super::manifest::{self, Manifest, ManifestRef};
@@ -444,7 +444,7 @@ impl<'a> Controller<'a> {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::{Boot, Incarnation, NodeId};
+    use warren_types::{Boot, Incarnation, NodeId};
 
     use super::*;
 

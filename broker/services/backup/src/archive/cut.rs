@@ -5,7 +5,7 @@ use warren_bucket::{Bucket, BucketError, EntriesKey};
 use warren_membership::clock;
 use warren_replication::archive::Run;
 use warren_replication::record::{Entry, Record};
-use warren_replication::types::{Index, QueueId, SessionKind, is_ahead};
+use warren_types::{Index, QueueId, SessionKind, is_ahead};
 
 use super::CLOCK_MARGIN;
 use super::replay::Entries;

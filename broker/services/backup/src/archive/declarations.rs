@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use warren_catalog::State;
 use warren_http_client::model::ShortLivedQueues;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::manifest::ListedQueue;
 

@@ -9,8 +9,8 @@ use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
 use warren_replication::archive::Run;
-use warren_replication::types::{Epoch, Index, QueueId, is_ahead};
 use warren_shard::step::ArchiveProgress;
+use warren_types::{Epoch, Index, QueueId, is_ahead};
 
 use super::marker::Marker;
 use super::{document, unless_lost};

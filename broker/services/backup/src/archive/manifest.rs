@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warren_bucket::keys::cluster_directory;
 use warren_catalog::State;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::declarations::Missed;
 use super::timeline::Reading;

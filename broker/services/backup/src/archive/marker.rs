@@ -10,7 +10,7 @@ use warren_archive::PartialWindow;
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
-use warren_replication::types::{MAX_CLOCK_SKEW, Process, QueueId, is_ahead};
+use warren_types::{MAX_CLOCK_SKEW, Process, QueueId, is_ahead};
 
 use super::document;
 use super::manifest::ManifestRef;

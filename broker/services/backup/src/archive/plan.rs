@@ -8,7 +8,7 @@ use warren_bucket::{Bucket, BucketError};
 use warren_http_client::model::{ArchivePlan, ArchiveView, ArchivedQueue, ShortLivedQueues};
 use warren_membership::clock;
 use warren_replication::record;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::branches::Branches;
 use super::contents::QueueRequest;

@@ -14,8 +14,8 @@ use warren_bucket::Bucket;
 use warren_bucket::keys::cluster_directory;
 use warren_http_client::model::{ArchiveNodeRow, ArchiveProof, ArchiveView, StalledQueue};
 use warren_membership::{Membership, clock};
-use warren_replication::types::{Moment, Process, QueueId};
 use warren_service::Cluster;
+use warren_types::{Moment, Process, QueueId};
 
 use super::controller::{Controller, leaders};
 use super::declarations::Declarations;

@@ -10,7 +10,7 @@ use warren_bucket::{Bucket, BucketError};
 use warren_http_client::model::{ArchiveProof, ArchivedQueue};
 use warren_membership::clock;
 use warren_replication::archive::Run;
-use warren_replication::types::{Index, QueueId};
+use warren_types::{Index, QueueId};
 
 use super::contents::QueueRequest;
 use super::marker::Marker;

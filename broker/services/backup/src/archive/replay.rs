@@ -13,7 +13,7 @@ use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
 use warren_replication::record::{self, Entry, Record};
-use warren_replication::types::{Epoch, Index, Position, QueueId, is_ahead};
+use warren_types::{Epoch, Index, Position, QueueId, is_ahead};
 
 use super::contents::QueueRequest;
 use super::cut::{Cut, has_clock_time};

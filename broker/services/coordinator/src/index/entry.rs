@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::limits::MAX_ID_BYTES;
 use crate::ports::Position;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::entry::{GAP, gap_name, gap_record, gap_stream};
 use super::sync::{ENTRY_WAIT, RETRY_INTERVAL};

@@ -18,7 +18,7 @@ mod sync;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 pub use entry::Committed;
 pub(crate) use entry::{Entry, Key, agrees};

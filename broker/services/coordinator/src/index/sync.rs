@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::{Committed, Entry, Key, Listing, OffsetIndex, agrees};
 use crate::ports::Failure;

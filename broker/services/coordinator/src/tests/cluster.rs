@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
-use warren_replication::types::{Epoch, QueueId};
+use warren_types::{Epoch, QueueId};
 
 use crate::Coordinator;
 use crate::limits::Limits;

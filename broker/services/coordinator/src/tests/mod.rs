@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::group::{Caller, Group};
 use crate::offsets::Results;

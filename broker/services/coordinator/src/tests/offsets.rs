@@ -5,7 +5,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::cluster::{Node, STREAMS, TABLE, start};
 use super::failover::join;

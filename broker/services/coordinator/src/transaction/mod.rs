@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 pub(crate) use state::{Phase, Progress};
 pub use state::{Producer, Transaction};

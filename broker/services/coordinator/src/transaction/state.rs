@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use warren_kafka::ErrorCode;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use crate::limits::{MAX_TRANSACTION_OFFSET_BYTES, MAX_TRANSACTION_PARTITIONS};
 use crate::ports::Position;

@@ -24,8 +24,8 @@ use warren_broker::monitoring::events;
 use warren_catalog::{Command, Owner, ParameterKey, Pattern, Refusal, State, Subject};
 use warren_http_client::model::{EXPORT_WARNINGS, Imported, Remark};
 use warren_policy::{Matching, Policy};
-use warren_replication::types::Process;
 use warren_service::Cluster;
+use warren_types::Process;
 
 use crate::error::{ImportError, InputError};
 use crate::export::EXPORTED_BY;

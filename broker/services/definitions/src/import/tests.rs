@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use warren_broker::catalog::vhosts::Metadata;
 use warren_broker::ports::{CatalogAccess, Proposal};
 use warren_catalog::{Command, State, VERSION, VhostLimits};
-use warren_replication::types::Process;
 use warren_service::testing::FakeCluster;
+use warren_types::Process;
 
 use crate::fields::Body;
 use crate::{Import, load, policies};

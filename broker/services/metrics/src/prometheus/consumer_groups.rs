@@ -81,7 +81,7 @@ fn most_lagging<'a>(
 #[cfg(test)]
 mod tests {
     use warren_replication::positions::StoredPosition;
-    use warren_replication::types::{Offset, QueueId};
+    use warren_types::{Offset, QueueId};
 
     use super::*;
 

@@ -32,10 +32,10 @@ use warren_broker::monitoring::counters::Counters;
 use warren_broker::process::descriptors;
 use warren_catalog::State;
 use warren_http_client::model::StandbyLag;
-use warren_replication::types::QueueId;
 use warren_service::{NodeStats, node_name};
 use warren_shard::step::{QueueStatus, Totals};
 use warren_store::{COMMIT_BOUNDS, CommitStats};
+use warren_types::QueueId;
 
 pub use self::consumer_groups::GroupTopics;
 pub use self::rabbitmq::Scope;

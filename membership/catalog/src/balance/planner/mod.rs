@@ -14,7 +14,7 @@ mod weights;
 use std::collections::BTreeMap;
 
 use warren_policy::{Leaders, Placement, Replicas};
-use warren_replication::types::{NodeId, QueueId};
+use warren_types::{NodeId, QueueId};
 
 use super::departure::is_manual;
 use super::moves::is_in_sync;

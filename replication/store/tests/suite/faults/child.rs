@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_replication::types::QueueId;
 use warren_store::{Database, LogStore, MemoryStore, Options, StoreError, StoredQueue, open};
+use warren_types::QueueId;
 
 use super::trace::{WRITER, attach};
 use super::workload::{Action, Run, save_log};

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_replication::step::Write;
-use warren_replication::types::{Index, QueueId};
 use warren_store::{LogStore, MemoryStore, STAGED_BYTES};
+use warren_types::{Index, QueueId};
 
 use super::trace::{RECLAIMER, THREADS};
 use crate::segments::{append, files, large};

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use warren_http_client::model::IncidentRow;
-use warren_replication::plural;
+use warren_types::plural;
 
 use self::bucket::{Bucket, BucketFault, Failure};
 use super::Topology;

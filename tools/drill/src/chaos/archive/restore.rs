@@ -6,7 +6,7 @@ use chrono::DateTime;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use warren_http_client::model::ArchiveView;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::{SETTLE_MARGIN, rfc3339};
 use crate::chaos::faults::MAX_JUMP;

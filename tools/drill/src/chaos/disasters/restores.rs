@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use serde::de::IgnoredAny;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::Disasters;
 use super::history::{Expectation, TOLERANCE};

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use warren_load::{Bodies, STAMP_SIZE, Stamp};
-use warren_replication::plural;
+use warren_types::plural;
 
 use self::past::Times;
 pub(super) use self::past::{Moment, now};

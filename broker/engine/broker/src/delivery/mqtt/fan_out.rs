@@ -14,7 +14,7 @@ use warren_convert::mqtt::{Publication, for_delivery};
 use warren_message::Message;
 use warren_mqtt::topic::TopicTree;
 use warren_peer::subscribers::Scope;
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::inbox::Inbox;
 use super::peers::advance;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use tokio::sync::watch;
 use warren_peer::subscribers::{Notice, Scope};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::Subscribers;
 use super::fan_out::Lag;

@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use warren_mqtt::topic::TopicTree;
 use warren_peer::subscribers::{Notice, Scope};
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use super::inbox::Inbox;
 use super::peers::Peer;

@@ -12,8 +12,8 @@ use warren_convert::mqtt;
 use warren_message::Message;
 use warren_peer::subscribers::Notice;
 use warren_queue_messages::QueueMessage;
-use warren_replication::types::{Boot, Incarnation, NodeId, Process, QueueId};
 use warren_store::ClusterId;
+use warren_types::{Boot, Incarnation, NodeId, Process, QueueId};
 
 use super::*;
 use crate::peer::{LinkConfig, LinkEvents, LinkHandle, Links};

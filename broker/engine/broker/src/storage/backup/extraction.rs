@@ -8,8 +8,8 @@ use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Offset, Position};
 use warren_shard::schedule::DueTimes;
+use warren_types::{Offset, Position};
 
 use super::{Note, Record, Saved, Wanted};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use warren_replication::recovery::RecoveryError;
-use warren_replication::types::{Offset, QueueId};
 use warren_store::{Database, StoreError, StoreSnapshot};
+use warren_types::{Offset, QueueId};
 
 use super::Extraction;
 use super::record::{Note, Record};
@@ -181,10 +181,10 @@ mod tests {
     use warren_replication::replica::Replica;
     use warren_replication::settings::Settings;
     use warren_replication::step::{Action, Event, Proposal};
-    use warren_replication::types::{
+    use warren_store::{LogStore, Options, open};
+    use warren_types::{
         Assignment, Boot, Clock, Epoch, Incarnation, Index, Moment as Instant, NodeId, Process, Session, Version,
     };
-    use warren_store::{LogStore, Options, open};
 
     use super::super::record::{decode, take};
     use super::*;

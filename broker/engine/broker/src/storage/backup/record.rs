@@ -11,7 +11,7 @@ use warren_message::Message;
 use warren_message::block::{self, Rows};
 use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
-use warren_replication::types::{Offset, QueueId};
+use warren_types::{Offset, QueueId};
 
 const HEADER_LEN: usize = 8;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use serde::{Deserialize, Serialize};
 use warren_replication::record::{self, RecordError};
-use warren_replication::types::Index;
+use warren_types::Index;
 
 /// One verified entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

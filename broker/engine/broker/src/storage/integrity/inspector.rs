@@ -9,8 +9,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Index, Position, QueueId};
 use warren_store::{Database, StoreError};
+use warren_types::{Index, Position, QueueId};
 
 use super::{Checked, EntryDigest, LogReader, Repairs};
 use crate::storage::offloaded::OffloadedError;

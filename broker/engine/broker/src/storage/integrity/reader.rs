@@ -9,8 +9,8 @@ use warren_replication::archive::Run;
 use warren_replication::record;
 use warren_replication::recovery::Recovery;
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Epoch, Index, Position, QueueId};
 use warren_store::{LogStore, StoreError, StoreSnapshot, is_shortage};
+use warren_types::{Epoch, Index, Position, QueueId};
 
 use crate::storage::offloaded::{OffloadedError, OffloadedReader, RETRY_DELAY};
 

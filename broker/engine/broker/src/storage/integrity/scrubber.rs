@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 use warren_membership::clock;
-use warren_replication::types::{Index, QueueId};
 use warren_store::StoreError;
+use warren_types::{Index, QueueId};
 
 use super::Inspector;
 use crate::shard::Shards;

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use warren_replication::record::{self, Entry, Layout, Record};
 use warren_replication::replica::StoredLog;
 use warren_replication::step::Write;
-use warren_replication::types::{Epoch, Index, Offset, Position, QueueId};
 use warren_store::LogStore;
+use warren_types::{Epoch, Index, Offset, Position, QueueId};
 
 use super::{LogReader, Repairs};
 

@@ -7,8 +7,8 @@ use warren_bucket::BucketError;
 use warren_convert::CODEC;
 use warren_replication::archive::Run;
 use warren_replication::replica::StoredLog;
-use warren_replication::types::{Index, QueueId};
 use warren_shard::message_index::{IndexBuilder, IndexRequest};
+use warren_types::{Index, QueueId};
 
 use super::{Contents, Downloaded, OffloadedError, OffloadedReader, Place, of_log};
 

@@ -10,7 +10,7 @@ use warren_queue::Rules;
 use warren_replication::notes::Note;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Index, Offset};
+use warren_types::{Index, Offset};
 
 use crate::leader::Log;
 

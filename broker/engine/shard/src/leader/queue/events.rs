@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_queue::Rules;
 use warren_replication::exit::Exit;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::Committed;
-use warren_replication::types::{Assignment, Offset};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Offset};
 
 use super::{Leader, Shared, Stage};
 use crate::bodies::Destination;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 /// The least time between two arrivals that are recorded, in milliseconds.
 const RESOLUTION: u64 = 1_000;

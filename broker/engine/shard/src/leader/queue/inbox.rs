@@ -3,7 +3,7 @@
 use warren_message::COUNTS_ANNOTATION;
 use warren_queue::Cause;
 use warren_queue_messages::{ONLY_WAITS, ToEntry, ToLeader};
-use warren_replication::types::Process;
+use warren_types::Process;
 
 use super::admission::{self, Admission};
 use super::queries::Query;

@@ -6,7 +6,7 @@ use warren_queue_messages::ConsumerKey;
 use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::Leader;
 use super::gauges::Capacity;

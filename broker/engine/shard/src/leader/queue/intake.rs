@@ -19,10 +19,10 @@ use warren_message::{Codec, GroupKey, Message, group_hash};
 use warren_queue::{Arrival, Kind, Membership, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 use warren_replication::replica::Replica;
+use warren_types::mutation::{self, Mutation};
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;

@@ -1,6 +1,6 @@
 //! The bodies that a leader holds, and where they go next.
 
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use super::{Leader, Shared};
 use crate::bodies::Destination;

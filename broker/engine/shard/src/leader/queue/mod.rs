@@ -42,7 +42,7 @@ use warren_queue::{Counts, Queue, Rules};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Assignment, Boot, Clock, Moment, NodeId, Process};
+use warren_types::{Assignment, Boot, Clock, Moment, NodeId, Process};
 
 use crate::budget::Budget;
 use crate::cluster::Cluster;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use warren_queue_messages::ToLeader;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Moment, Offset};
+use warren_types::{Index, Moment, Offset};
 
 use super::{Leader, Shared, Stage};
 use crate::local_queue::Reader;

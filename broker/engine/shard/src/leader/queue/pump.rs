@@ -21,10 +21,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use warren_message::Codec;
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::PublishedBlock;
-use warren_replication::types::{Index, NodeId, Process, SessionKind};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, NodeId, Process, SessionKind};
 
 use super::{Leader, Shared, Stage, dispatch};
 use crate::budget::Budget;

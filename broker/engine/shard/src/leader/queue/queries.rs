@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumerKey, ToEntry};
 use warren_ranges::RangeSet;
-use warren_replication::types::{Index, Process, Session};
+use warren_types::{Index, Process, Session};
 
 use crate::leader::Outboxes;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Counts, Kind, Queue, Rules, Window};
 use warren_queue_messages::ConsumerKey;
-use warren_replication::types::Assignment;
+use warren_types::Assignment;
 
 use super::annotations::Annotations;
 use super::intake::Intake;

@@ -8,7 +8,7 @@ use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::record;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Moment, Offset};
+use warren_types::{Moment, Offset};
 
 use super::gauges::{Arrivals, Capacity};
 use crate::bodies::Bodies;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_replication::record;
-use warren_replication::types::{Assignment, Offset, Session};
+use warren_types::{Assignment, Offset, Session};
 
 use crate::step::{Trace, TraceEvent};
 

@@ -1,7 +1,7 @@
 //! Limits what a stream sends in one turn. Its readers share a page here, but each gets a copy on its way to the client.
 //! A reader beyond the limit requests its page again, and that read waits until the reader's [`Outlet`] has room.
 
-use warren_replication::types::NodeId;
+use warren_types::NodeId;
 
 use crate::cluster::Cluster;
 use crate::step::Outlet;

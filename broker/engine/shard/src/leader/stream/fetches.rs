@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_queue_messages::{Bounds, Fetch, Fetched, Isolation, Start, Stored, ToEntry};
 use warren_replication::replica::Replica;
-use warren_replication::types::{Moment, NodeId, Offset, Process};
+use warren_types::{Moment, NodeId, Offset, Process};
 
 use super::burst::Burst;
 use super::last::Last;

@@ -4,7 +4,7 @@
 use warren_message::{Format, Message, Part};
 use warren_queue_messages::{Stored, StreamFilter};
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 /// Whether a consumer with this filter gets the message. Each record of a Kafka batch has its own filter value, so the
 /// consumer's node applies the filter when it unpacks the batch.

@@ -11,7 +11,7 @@ use rustc_hash::FxHashSet;
 use warren_message::Message;
 use warren_replication::keys::Key;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Moment, Session};
+use warren_types::{Moment, Session};
 
 use super::searches::{Searcher, Target};
 use super::{Stream, filter, first};

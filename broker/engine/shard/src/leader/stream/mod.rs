@@ -38,8 +38,8 @@ use warren_queue_messages::{
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Committed, Proposal, Terms};
-use warren_replication::types::{Clock, Index, Moment, Offset, Process, SessionKind};
 use warren_selector::Selector;
+use warren_types::{Clock, Index, Moment, Offset, Process, SessionKind};
 
 use crate::budget::Budget;
 use crate::cluster::Cluster;

@@ -9,7 +9,7 @@ use rustc_hash::FxHashSet;
 use warren_message::Producer;
 use warren_replication::notes::Note;
 use warren_replication::step::Proposal;
-use warren_replication::types::Moment;
+use warren_types::Moment;
 
 use crate::leader::Log;
 

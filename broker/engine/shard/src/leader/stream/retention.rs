@@ -9,7 +9,7 @@ use warren_queue_messages::Bounds;
 use warren_replication::exit::Exit;
 use warren_replication::replica::Replica;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Moment, Offset};
+use warren_types::{Moment, Offset};
 
 use super::searches::{Searcher, Target};
 use super::{Stream, bounds, first};

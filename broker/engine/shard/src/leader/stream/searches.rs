@@ -11,7 +11,7 @@ use warren_message::Codec;
 use warren_queue_messages::{ConsumerKey, Stored};
 use warren_replication::record::Entry;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Offset};
+use warren_types::{Index, Offset};
 
 use super::bounds;
 use super::fetches::FetchKey;

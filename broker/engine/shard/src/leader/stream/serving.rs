@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use warren_replication::replica::Replica;
-use warren_replication::types::Index;
+use warren_types::Index;
 
 use super::burst::Burst;
 use super::fetches::Source;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use warren_queue_messages::{ConsumerKey, Standing, Subscriber};
-use warren_replication::types::{Epoch, Moment, Process};
+use warren_types::{Epoch, Moment, Process};
 
 #[derive(Debug, Default)]
 struct Group {
@@ -163,7 +163,7 @@ impl Subscribers {
 mod tests {
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
-    use warren_replication::types::{Boot, Incarnation, NodeId};
+    use warren_types::{Boot, Incarnation, NodeId};
 
     use super::*;
 

@@ -9,8 +9,8 @@ use warren_queue::{FORMAT_3, FORMAT_4, Kind, Rules};
 use warren_queue_messages::{ConsumerSpec, Expected, Flow, NamedAnswer, NamedRequest, ReadFrom, Reading};
 use warren_replication::message::SettleReason;
 use warren_replication::positions::{Author, Role};
-use warren_replication::types::{Confirm, Offset, Session};
 use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
+use warren_types::{Confirm, Offset, Session};
 
 use super::node::{CHANNEL, ME, Node, QUEUE, elected, key};
 

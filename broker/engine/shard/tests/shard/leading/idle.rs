@@ -2,9 +2,9 @@
 
 use warren_message::Message;
 use warren_replication::message::SettleReason;
-use warren_replication::types::Session;
 use warren_shard::Settings;
 use warren_shard::step::{Input, Local, ToChannel};
+use warren_types::Session;
 
 use super::node::{ME, Node, PEER, QUEUE, count, counted, found, key};
 

@@ -17,9 +17,9 @@ use warren_message::Message;
 use warren_queue::{FORMAT_3, Rules};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Boot, Epoch, NodeId, Offset, Process, Session, SessionKind, Version};
 use warren_shard::Settings;
 use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, Refusal, ToChannel};
+use warren_types::{Boot, Epoch, NodeId, Offset, Process, Session, SessionKind, Version};
 
 use node::{CHANNEL, ME, Node, PEER, QUEUE, count, counted, elected, entry, found, key};
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Epoch, Moment, Offset, Session};
 use warren_shard::step::{CatalogRequest, Effects, Input, Local, QueueInfo, QueueStatus, ReadRequest, ToChannel};
 use warren_shard::{Settings, Shard};
+use warren_types::{Clock, Epoch, Moment, Offset, Session};
 
 pub(super) use crate::{ME, PEER, QUEUE};
 

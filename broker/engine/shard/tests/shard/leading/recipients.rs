@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use warren_queue::{FORMAT_4, Rules};
 use warren_replication::message::SettleReason;
-use warren_replication::types::{Assignment, Offset};
 use warren_shard::step::{Input, Local, QueueInfo, ToChannel};
+use warren_types::{Assignment, Offset};
 
 use super::node::{ME, Node, PEER, QUEUE, entry, found, key};
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use warren_queue::{KeyCompaction, Kind, Rules, StreamRules};
-use warren_replication::types::{Moment, Process};
 use warren_shard::Settings;
 use warren_shard::step::Input;
+use warren_types::{Moment, Process};
 
 use super::node::{ME, Node, PEER, QUEUE, entry};
 

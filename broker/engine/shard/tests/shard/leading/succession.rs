@@ -2,8 +2,8 @@
 
 use warren_queue::Rules;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
-use warren_replication::types::{Epoch, Offset};
 use warren_shard::step::{Input, ToChannel};
+use warren_types::{Epoch, Offset};
 
 use super::node::{ME, Node, PEER, QUEUE, key};
 

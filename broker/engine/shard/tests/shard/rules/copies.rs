@@ -3,8 +3,8 @@
 use warren_message::{Annotations, Envelope, History, MessageState, Origin, RemoteQueue, Sender};
 use warren_queue::FORMAT_4;
 use warren_replication::saved_state::SavedState;
-use warren_replication::types::SessionKind;
 use warren_shard::standby::Update;
+use warren_types::SessionKind;
 
 use super::*;
 

@@ -24,13 +24,13 @@ use warren_replication::message::SettleReason;
 use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::step::Write;
-use warren_replication::types::{Clock, Epoch, Moment, Offset, QueueId, Session};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::{
     CatalogRequest, Deferral, Effects, Input, Local, Obstacle, Progress, QueueStatus, ReadRequest, ToChannel,
     TraceEvent, Transfers,
 };
 use warren_shard::{Settings, Shard};
+use warren_types::{Clock, Epoch, Moment, Offset, QueueId, Session};
 
 use crate::{ME, QUEUE, queue_info};
 

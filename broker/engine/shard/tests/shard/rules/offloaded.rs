@@ -3,8 +3,8 @@
 use warren_message::GroupKey;
 use warren_queue::{ArchiveRules, Priorities};
 use warren_replication::record::{Entry, Layout};
-use warren_replication::types::{Index, Position};
 use warren_shard::message_index::IndexRequest;
+use warren_types::{Index, Position};
 
 use super::*;
 use crate::{offloading, uploaded};

@@ -4,7 +4,7 @@
 use warren_http_client::model::{Cause, Diagnosis};
 use warren_metrics::backlog::LATE;
 use warren_mqtt_state::queues::is_for_subscribers;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::cause::Facts;
 use super::forecast::duration;

@@ -4,7 +4,7 @@ use warren_broker::operations::queue_selector;
 use warren_http_client::model::{Cause, Finding};
 use warren_policy::Overflow;
 use warren_replication::exit::Exit;
-use warren_replication::plural;
+use warren_types::plural;
 
 use super::cause::Facts;
 use super::forecast::duration;

@@ -9,8 +9,8 @@ use axum::http::Uri;
 use warren_catalog::Verb;
 use warren_definitions::fields::{Field, Kind, optional};
 use warren_http_client::model::{GroupRow, MessageGroups};
-use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::{GroupSummary, TopGroups};
+use warren_types::{NodeId, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult, refusal};

@@ -15,10 +15,10 @@ use warren_catalog::Capability;
 use warren_convert::view::delivery;
 use warren_http_client::model::{MessagePage, MessagesRemoved, QueuedMessage};
 use warren_metrics::backlog::message_id;
-use warren_replication::types::QueueId;
 use warren_selector::{Dialect, Selector};
 use warren_service::node_name;
 use warren_shard::step::{MessageState, Selection};
+use warren_types::QueueId;
 
 use super::removal::{self, Batch};
 use crate::auth::User;

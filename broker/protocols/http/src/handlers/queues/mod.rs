@@ -41,8 +41,8 @@ use warren_definitions::fields::{Field, Kind, optional};
 use warren_definitions::policies::PolicyIndex;
 use warren_http_client::model::{LocalQueue, LocalQueues, QueueRow};
 use warren_metrics::history::{self, Samples, Span};
-use warren_replication::types::{Process, QueueId};
 use warren_service::node_name;
+use warren_types::{Process, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};

@@ -9,7 +9,7 @@ use axum::extract::Path;
 use tokio::time::{Instant, sleep};
 use warren_definitions::fields::{Body, Field, Kind, optional, required};
 use warren_http_client::model::{MessagesRemoved, RedriveRow};
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::leader::{self, Destination, Order, Outcome, Work};
 use super::removal::Batch;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use warren_catalog::{Partitions, State};
 use warren_http_client::model::{Backlog, Count, LocalQueue, PartitionRow, QueueRow, QueueStats, Rates, Withheld};
 use warren_metrics::history::Samples;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 /// Orders the states of partitions. The highest is shown for the whole queue.
 pub(crate) fn severity(state: &str) -> u8 {

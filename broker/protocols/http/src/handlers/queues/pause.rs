@@ -9,7 +9,7 @@ use warren_broker::ports::ProposalError;
 use warren_catalog::pause::{self, Pause};
 use warren_catalog::{Capability, Command, Refusal, Verb};
 use warren_http_client::model::Cause;
-use warren_replication::types::QueueId;
+use warren_types::QueueId;
 
 use super::reports::ask_led;
 use crate::auth::User;

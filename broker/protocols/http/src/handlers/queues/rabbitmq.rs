@@ -7,8 +7,8 @@ use warren_definitions::policies::PolicyIndex;
 use warren_http_client::model::{LocalQueue, QueueRow, QueueStats};
 use warren_metrics::Sampler;
 use warren_policy::{Placement, QueueType};
-use warren_replication::types::{NodeId, Process, QueueId};
 use warren_shard::step::QueueStatus;
+use warren_types::{NodeId, Process, QueueId};
 
 use crate::handlers::stats::counted;
 

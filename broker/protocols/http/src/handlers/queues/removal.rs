@@ -14,8 +14,8 @@ use warren_broker::transfer::copy::{Route, copy};
 use warren_http_client::model::MessagesRemoved;
 use warren_metrics::backlog::message_id;
 use warren_replication::exit::Exit;
-use warren_replication::types::QueueId;
 use warren_shard::step::{MessageState, Selection};
+use warren_types::QueueId;
 
 use super::leader::LEADER_CHANGED;
 use crate::state::Api;

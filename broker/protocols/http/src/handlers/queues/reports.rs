@@ -10,8 +10,8 @@ use serde::Serialize;
 use warren_catalog::Capability;
 use warren_http_client::model::{Cause, LocalQueues};
 use warren_metrics::history::Samples;
-use warren_replication::types::{NodeId, QueueId};
 use warren_shard::step::QueueStatus;
+use warren_types::{NodeId, QueueId};
 
 use crate::handlers::queues::{rabbitmq, row};
 use crate::handlers::spans;

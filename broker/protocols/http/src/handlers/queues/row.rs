@@ -9,10 +9,10 @@ use warren_http_client::model::{
 };
 use warren_policy::{Placement, Replicas};
 use warren_replication::exit::Exit;
-use warren_replication::types::{Damage, Lag, Member, NodeId, QueueId};
 use warren_service::PeerError;
 use warren_service::node_name;
 use warren_shard::step::{Lagging, QueueStatus, SiteStatus, SoleConsumer};
+use warren_types::{Damage, Lag, Member, NodeId, QueueId};
 
 use super::cause;
 use crate::peers::Responses;

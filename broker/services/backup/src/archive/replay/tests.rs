@@ -4,7 +4,7 @@ use warren_message::Message;
 use warren_replication::archive::WriterId;
 use warren_replication::message::SettleReason;
 use warren_replication::record::{Edit, Layout};
-use warren_replication::types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session, SessionKind};
+use warren_types::{Boot, Epoch, Incarnation, NodeId, Offset, Position, Process, Session, SessionKind};
 
 use super::*;
 use crate::archive::branches::{self, Branches, Cause, Gap};

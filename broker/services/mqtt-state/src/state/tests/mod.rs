@@ -3,7 +3,7 @@ mod snapshots;
 
 use bytes::Bytes;
 use warren_convert::mqtt::{Expiry, Publication};
-use warren_replication::types::{Boot, Incarnation, NodeId, Process};
+use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use super::connection::TAKEOVER_TIMEOUT;
 use super::*;

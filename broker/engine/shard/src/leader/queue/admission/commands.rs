@@ -15,7 +15,7 @@ use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::room::Room;
 use warren_replication::step::{Proposal, Terms};
-use warren_replication::types::{NodeId, Offset, Session};
+use warren_types::{NodeId, Offset, Session};
 
 use super::{Admission, Context};
 use crate::leader::queue::Shared;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue_messages::ToLeader;
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Session, SessionKind};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Session, SessionKind};
 
 use super::{Admission, Context};
 use crate::leader::queue::{Shared, Stage};

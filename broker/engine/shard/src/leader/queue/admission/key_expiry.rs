@@ -6,7 +6,7 @@ use warren_queue::Rules;
 use warren_replication::keys::is_postdated;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::Index;
+use warren_types::Index;
 
 use crate::dedup_keys;
 use crate::leader::Log;

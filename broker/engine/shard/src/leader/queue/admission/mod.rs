@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Kind, Rules};
 use warren_queue_messages::ToLeader;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Clock, Offset, SessionKind};
+use warren_types::{Clock, Offset, SessionKind};
 
 use super::{Lifecycle, Part, Retirement, Shared, Stage, Takeover};
 use crate::dedup_keys;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, Message};
 use warren_queue::Rules;
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Moment, Offset};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, Offset};
 
 use crate::leader::Log;
 use crate::leader::queue::Shared;

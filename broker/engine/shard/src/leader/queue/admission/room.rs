@@ -8,7 +8,7 @@ use warren_message::Message;
 use warren_queue::{Rules, Volume};
 use warren_replication::room::Room;
 use warren_replication::step::Terms;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::Context;
 use crate::leader::Log;

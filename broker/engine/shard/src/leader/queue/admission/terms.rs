@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use warren_message::Message;
 use warren_queue::Overflow;
 use warren_replication::step::Terms;
-use warren_replication::types::{Session, SessionKind};
+use warren_types::{Session, SessionKind};
 
 use super::room::Uncommitted;
 use super::{Context, resizing};

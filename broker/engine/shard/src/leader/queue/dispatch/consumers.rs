@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use warren_queue::{ExclusiveUse, Options, Reason};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, ToEntry};
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::Notes;
-use warren_replication::types::{Moment, NodeId, Process};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, NodeId, Process};
 
 use super::{Dispatch, standings};
 use crate::cluster::Cluster;

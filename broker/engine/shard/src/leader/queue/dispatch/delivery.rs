@@ -3,8 +3,8 @@
 use warren_message::Message;
 use warren_queue::Delivered;
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::Offset;
+use warren_types::Offset;
+use warren_types::mutation::{self, Mutation};
 
 use super::Context;
 use crate::bodies::Destination;

@@ -22,10 +22,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Clock, Offset};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Clock, Offset};
 
 use super::{Part, Retirement, Shared};
 use crate::budget::Budget;

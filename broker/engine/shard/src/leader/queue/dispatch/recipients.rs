@@ -10,7 +10,7 @@ use warren_replication::notes::{Note, Notes};
 use warren_replication::queue_state::QueueState;
 use warren_replication::recipients::{self, Recorder};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Index, Moment, Offset, Process};
+use warren_types::{Index, Moment, Offset, Process};
 
 use super::{Context, Sites};
 use crate::cluster::Cluster;

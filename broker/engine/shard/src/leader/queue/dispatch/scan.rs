@@ -5,8 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_replication::record;
-use warren_replication::types::Index;
 use warren_selector::Selector;
+use warren_types::Index;
 
 use crate::allowance::Allowance;
 use crate::bodies::Bodies;

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use warren_message::Message;
 use warren_queue::{Contender, SelectionId};
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use super::delivery::Receiver;
 use super::scan::Found;

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::Offset;
+use warren_types::Offset;
+use warren_types::mutation::{self, Mutation};
 
 use super::Context;
 use super::delivery::Receiver;

@@ -5,8 +5,8 @@
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Standing, ToEntry};
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::Moment;
+use warren_types::Moment;
+use warren_types::mutation::{self, Mutation};
 
 use crate::leader::queue::Shared;
 

@@ -14,7 +14,7 @@ use warren_queue_messages::ConsumerKey;
 use warren_ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Index, Moment};
+use warren_types::{Index, Moment};
 
 use super::{Examined, Intake};
 use crate::message_index::IndexedEntry;

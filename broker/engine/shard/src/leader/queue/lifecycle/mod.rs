@@ -19,7 +19,7 @@ use warren_queue::{Queue, Rules};
 use warren_queue_messages::{Closing, ConsumerKey};
 use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Clock, Index, Moment, Process, Version};
+use warren_types::{Clock, Index, Moment, Process, Version};
 
 use super::{Part, Retirement, Shared};
 use crate::cluster::Cluster;

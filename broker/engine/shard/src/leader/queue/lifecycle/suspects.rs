@@ -2,7 +2,7 @@
 //! so the queue does not delete itself until they return, have certainly exited, or have been missing for a grace period.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::types::{Moment, Process};
+use warren_types::{Moment, Process};
 
 use crate::cluster::Cluster;
 

@@ -3,10 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 use warren_queue::{Capability, Rules};
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::{self, Idle, Note};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Clock, Index, Moment};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Clock, Index, Moment};
 
 use crate::leader::Log;
 

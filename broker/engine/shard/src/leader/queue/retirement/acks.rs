@@ -10,11 +10,11 @@ use warren_queue_messages::{Declined, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::notes::{Note, Notes, Purge};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Offset, Process};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Offset, Process};
 
 use super::returns::exceeds_delivery_limit;
 use super::{Retirement, expedite_settles};

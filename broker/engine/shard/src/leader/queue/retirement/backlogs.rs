@@ -10,7 +10,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
-use warren_replication::types::{Moment, QueueId};
+use warren_types::{Moment, QueueId};
 
 use crate::step::{Deferral, Obstacle, Progress, Resumption};
 
@@ -303,7 +303,7 @@ impl Backlogs {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use warren_replication::types::Offset;
+    use warren_types::Offset;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_queue::{Cause, Reason};
 use warren_queue_messages::ConsumerKey;
-use warren_replication::mutation::{self, Mutation};
-use warren_replication::types::{Moment, Offset, Process};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, Offset, Process};
 
 use super::Retirement;
 use super::returns::exceeds_delivery_limit;

@@ -8,7 +8,7 @@ use warren_queue::{Counts, Queue, Reason, Rules, Volume};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Moment, Offset};
+use warren_types::{Moment, Offset};
 
 use super::Retirement;
 use crate::leader::Log;

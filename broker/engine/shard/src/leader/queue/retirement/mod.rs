@@ -28,11 +28,11 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Reason, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Clock, Offset};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Clock, Offset};
 
 use super::traces::only;
 use super::{Part, Shared};

@@ -9,7 +9,7 @@ use warren_queue::{Cause, Queue};
 use warren_queue_messages::ConsumerKey;
 use warren_replication::notes::Note;
 use warren_replication::step::Proposal;
-use warren_replication::types::Offset;
+use warren_types::Offset;
 
 use crate::leader::Log;
 use crate::leader::queue::Shared;

@@ -4,7 +4,7 @@
 use warren_queue::{Capability, Cause};
 use warren_replication::notes::Note;
 use warren_replication::step::Proposal;
-use warren_replication::types::{Index, Offset};
+use warren_types::{Index, Offset};
 
 use super::Retirement;
 use crate::leader::Log;

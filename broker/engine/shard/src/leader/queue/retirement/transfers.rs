@@ -12,7 +12,7 @@ use warren_message::Message;
 use warren_queue::{Capability, Reason};
 use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
-use warren_replication::types::{Moment, Offset, QueueId};
+use warren_types::{Moment, Offset, QueueId};
 
 use super::backlogs::Backlogs;
 use super::order::{DeathOrder, Waiting, is_ordered};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::recipients::Recipients;
-use warren_replication::types::{Assignment, Boot, Index, Moment, NodeId, Process};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Assignment, Boot, Index, Moment, NodeId, Process};
 
 use crate::cluster::Cluster;
 
@@ -138,7 +138,7 @@ impl Fence {
 
 #[cfg(test)]
 mod tests {
-    use warren_replication::types::Incarnation;
+    use warren_types::Incarnation;
 
     use super::*;
 

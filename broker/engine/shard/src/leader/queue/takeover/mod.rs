@@ -23,7 +23,7 @@ use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
 use warren_replication::recipients::Recipients;
 use warren_replication::replica::Replica;
-use warren_replication::types::{Assignment, Clock, NodeId};
+use warren_types::{Assignment, Clock, NodeId};
 
 use super::{Part, Shared, Stage};
 use crate::cluster::Cluster;

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use warren_message::Sender;
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
-use warren_replication::mutation::{self, Mutation};
 use warren_replication::step::Proposal;
-use warren_replication::types::{Index, Offset};
+use warren_types::mutation::{self, Mutation};
+use warren_types::{Index, Offset};
 
 use super::Takeover;
 use crate::leader::Log;

@@ -1,6 +1,26 @@
 //! Fault injection for mutation tests. A test deliberately breaks one rule of the replicas, the shards or the node, to
-//! show that the simulations detect it. Outside tests and the `mutations` feature, [`on`] is a constant and the broken
-//! variants are compiled out.
+//! show that the simulations detect it. Production code names a mutation only through [`mutate!`](crate::mutate).
+
+/// Breaks a rule while a test has activated this [`Mutation`](crate::mutation::Mutation).
+///
+/// The macro is always a whole statement, so the code without these lines is the code that ships. Without the feature
+/// `mutations`, its condition is the constant `false`.
+///
+/// | Form | Effect of the mutation |
+/// | --- | --- |
+/// | `mutate!(Name: let variable = value);` | Replaces the value of a local variable |
+/// | `mutate!(Name: expression);` | Runs the expression, such as `return` or an assignment |
+#[macro_export]
+macro_rules! mutate {
+    ($mutation:ident: let $variable:ident = $value:expr) => {
+        let $variable = if $crate::mutation::on($crate::mutation::Mutation::$mutation) { $value } else { $variable };
+    };
+    ($mutation:ident: $fault:expr) => {
+        if $crate::mutation::on($crate::mutation::Mutation::$mutation) {
+            $fault;
+        }
+    };
+}
 
 /// Declares the mutations, each with its section of docs/internals/REPLICATION.md and the faulty behaviour.
 macro_rules! rules {
@@ -143,7 +163,7 @@ rules! {
     }
 }
 
-#[cfg(any(test, feature = "mutations"))]
+#[cfg(feature = "mutations")]
 mod active {
     use std::cell::Cell;
 
@@ -172,18 +192,20 @@ mod active {
     }
 
     /// Whether this rule is broken.
+    #[inline]
     #[must_use]
     pub fn on(mutation: Mutation) -> bool {
         ACTIVE.with(|active| active.get() == Some(mutation))
     }
 }
 
-#[cfg(any(test, feature = "mutations"))]
+#[cfg(feature = "mutations")]
 pub use active::{on, set, with};
 
 /// Always false, because mutations are compiled out.
+#[inline]
 #[must_use]
-#[cfg(not(any(test, feature = "mutations")))]
+#[cfg(not(feature = "mutations"))]
 pub const fn on(_: Mutation) -> bool {
     false
 }

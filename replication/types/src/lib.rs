@@ -1,9 +1,19 @@
 //! The protocol's basic types (§1): nodes and their processes, log positions, and a queue's assignment in the catalog.
+//!
+//! Most crates need nothing else of the replication protocol, so a change of the protocol does not rebuild them.
+
+pub mod capability;
+pub mod mutation;
+mod plural;
+mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+pub use plural::plural;
+pub use time::{CLOCK_TOLERANCE, Clock, MAX_CLOCK_SKEW, Moment, Span, WallTime, is_ahead};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
@@ -94,25 +104,6 @@ impl QueueId {
     }
 }
 
-/// A moment on the node's own suspend-counting clock (`CLOCK_BOOTTIME`), in
-/// microseconds. Moments of different processes are never compared (§6.7).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Moment(pub u64);
-
-impl Moment {
-    /// This moment plus a number of microseconds.
-    #[must_use]
-    pub const fn plus_micros(self, micros: u64) -> Self {
-        Self(self.0.saturating_add(micros))
-    }
-
-    /// Microseconds since an earlier moment, 0 if it is not earlier.
-    #[must_use]
-    pub const fn micros_since(self, earlier: Self) -> u64 {
-        self.0.saturating_sub(earlier.0)
-    }
-}
-
 /// One disk of one node. In-sync and eligible sets consist of these (§1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
@@ -162,20 +153,11 @@ impl Lag {
     }
 
     /// Whether this lag is close to the limit, so that one more entry might exceed it.
+    #[inline]
     #[must_use]
     pub fn is_near(&self, limit: &Self) -> bool {
         let near = |now: u64, limit: u64| now > limit - limit / 8;
         near(self.messages, limit.messages) || near(self.bytes, limit.bytes) || near(self.micros, limit.micros)
-    }
-}
-
-/// A duration in milliseconds, formatted for display.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Span(pub u64);
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_multiple_of(1_000) { write!(f, "{} s", self.0 / 1_000) } else { write!(f, "{} ms", self.0) }
     }
 }
 
@@ -184,8 +166,8 @@ impl fmt::Display for Lag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bound = |n: u64| (n < u64::MAX).then_some(n);
         let parts = [
-            bound(self.messages).map(|n| crate::plural(n, "message")),
-            bound(self.bytes).map(|n| crate::plural(n, "byte")),
+            bound(self.messages).map(|n| plural(n, "message")),
+            bound(self.bytes).map(|n| plural(n, "byte")),
             bound(self.micros).map(|n| Span(n / 1_000).to_string()),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -277,6 +259,7 @@ pub struct Assignment {
 
 impl Assignment {
     /// Whether too few members are in sync for anything to commit (§4.5).
+    #[inline]
     #[must_use]
     pub fn is_short(&self) -> bool {
         self.isr.len() < self.min_in_sync as usize
@@ -284,18 +267,21 @@ impl Assignment {
 
     /// Whether this disk is in the in-sync, eligible or trailing set. Its copy may then not be
     /// replaced (§5.3).
+    #[inline]
     #[must_use]
     pub fn counts(&self, member: &Member) -> bool {
         self.may_lead(member) || self.trailing.contains(member)
     }
 
     /// Whether this disk has every committed entry by the protocol's rules, so that it can be elected (§6.2).
+    #[inline]
     #[must_use]
     pub fn may_lead(&self, member: &Member) -> bool {
         self.isr.contains(member) || self.eligible.contains(member)
     }
 
     /// Whether this disk should have a copy. If not, it drops the one that it has (§6.6).
+    #[inline]
     #[must_use]
     pub fn keeps(&self, member: Member) -> bool {
         self.replicas.contains(&member.node) || self.may_lead(&member)
@@ -308,6 +294,7 @@ impl Assignment {
 
     /// Whether this process can read all of its copy, as far as the catalog knows (§5.4). Otherwise
     /// it must not be elected.
+    #[inline]
     #[must_use]
     pub fn is_sound(&self, process: &Process) -> bool {
         !self.damaged.contains_key(process)
@@ -332,33 +319,11 @@ impl Assignment {
 
     /// Whether no replica could take over from the leader, because none of them is within `max-lag`
     /// (§4.2).
+    #[inline]
     #[must_use]
     pub fn lacks_backup(&self) -> bool {
         self.max_lag.is_some() && self.trailing.is_empty() && self.replicas.len() > 1
     }
-}
-
-/// The node's clocks at the time of an event.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Clock {
-    /// The monotonic clock, for waits and leases.
-    pub now: Moment,
-    /// The wall clock, in milliseconds since 1970. Entries carry it (§3), and only the age of
-    /// messages depends on it.
-    pub wall: u64,
-}
-
-/// Two clocks agree if they differ by at most this many milliseconds (§6.12).
-pub const CLOCK_TOLERANCE: u64 = 5_000;
-
-/// How far the time of a deduplication key, a copied message or an archived checkpoint may be ahead of the wall clock
-/// before it is discarded, in milliseconds.
-pub const MAX_CLOCK_SKEW: u64 = 60_000;
-
-/// Whether the clock that stamped `time` contradicts the one that now reads `wall`. Both are milliseconds since 1970.
-#[must_use]
-pub const fn is_ahead(time: u64, wall: u64) -> bool {
-    time > wall.saturating_add(CLOCK_TOLERANCE)
 }
 
 /// A position in a log: the entry's epoch and index. `Position::default()` is
