@@ -373,7 +373,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             let consumer = holder.consumer.as_ref().filter(|consumer| consumer.options.priority != ONLY_RESERVED)?;
             Some(consumer.room(holder.held, self.window))
         };
-        links.wait_list.listed(|place| is_listed(&self.slots, place)).filter_map(room).sum()
+        links.wait_list.listed(|(slot, ticket)| is_listed(&self.slots, slot, ticket)).filter_map(room).sum()
     }
 
     pub(crate) fn adopt(&mut self, rules: &Rules) {
@@ -430,7 +430,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
     }
 
     /// Restores a consumer's position in the order of attaching, and its activation.
-    pub(crate) fn restore_standing(&mut self, key: &K, (order, activated): (u64, u64)) {
+    pub(crate) fn restore_standing(&mut self, key: &K, order: u64, activated: u64) {
         let Some(&slot) = self.by_key.get(key) else { return };
         let Some(consumer) = self.get_mut(slot).and_then(|holder| holder.consumer.as_mut()) else { return };
         consumer.activated = consumer.activated.max(activated);
@@ -530,7 +530,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
 }
 
 /// Whether a consumer is still in its wait list with that ticket.
-fn is_listed<K>(slots: &[Option<Holder<K>>], (slot, ticket): (u32, u64)) -> bool {
+fn is_listed<K>(slots: &[Option<Holder<K>>], slot: u32, ticket: u64) -> bool {
     let consumer = slots.get(slot as usize).and_then(Option::as_ref).and_then(|holder| holder.consumer.as_ref());
     consumer.is_some_and(|consumer| consumer.ticket == Some(ticket))
 }

@@ -86,7 +86,8 @@ impl Rules {
     #[inline]
     #[must_use]
     pub const fn supports(&self, capability: Capability) -> bool {
-        debug_assert!(
+        // Every caller names a constant, so optimized code has no check.
+        assert!(
             capability.since() != warren_types::capability::FORMAT_5,
             "the catalog's `rules_version` skips the version of format 5"
         );

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use warren_replication::lease;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Boot, Clock, Moment, NodeId, Process};
+use warren_types::{Boot, Clock, Moment, NodeId, Process, mutate};
 
 use crate::settings::Settings;
 use crate::step::Outlet;
@@ -70,15 +69,14 @@ impl Cluster {
 
     /// The microseconds after which every lease that was requested until now has ended (§6.7).
     pub(crate) fn lease_wait(&self) -> u64 {
-        let extension = if mutation::on(Mutation::IgnoreExtension) { 0 } else { self.lease_extension };
+        let extension = self.lease_extension;
+        mutate!(IgnoreExtension: let extension = 0);
         self.settings.lease_wait() + lease::wait(extension)
     }
 
     /// How long a new leader waits for claims, in microseconds. A silent node may deliver until its lease has ended.
     pub(crate) fn reattach_grace(&self) -> u64 {
-        if mutation::on(Mutation::NoGrace) {
-            return 0;
-        }
+        mutate!(NoGrace: return 0);
         (self.settings.reattach_grace + self.lease_extension).max(self.lease_wait())
     }
 

@@ -56,7 +56,9 @@ pub(crate) fn to_entry_node(message: &mut ToEntry, rules: &Rules) {
 
 /// Removes the envelopes from messages that move to other queues, unless all leaders can read them.
 pub(crate) fn to_mover(transfers: &mut Transfers, rules: &Rules) {
-    if let (Transfers::Move(_, batch), false) = (transfers, rules.supports(Capability::Envelopes)) {
+    if !rules.supports(Capability::Envelopes)
+        && let Transfers::Move(_, batch) = transfers
+    {
         batch.iter_mut().for_each(|transfer| strip(&mut transfer.message));
     }
 }

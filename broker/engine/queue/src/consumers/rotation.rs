@@ -136,7 +136,7 @@ impl<K: Copy + Eq + Hash> Consumers<K> {
             None => rotation.get_mut(&Reverse(options.priority)),
         };
         if let Some(wait_list) = wait_list {
-            wait_list.leave(ticket, |place| is_listed(&self.slots, place));
+            wait_list.leave(ticket, |(other, its_ticket)| is_listed(&self.slots, other, its_ticket));
         }
     }
 }

@@ -89,9 +89,9 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Restores the [`Queue::standing`] that an earlier leader gave a consumer. It is ignored if it is 0,
     /// and once the queue is open: a late consumer has lost its place.
-    pub fn restore_standing(&mut self, key: &K, standing: (u64, u64)) {
-        if !self.open && standing.0 != 0 {
-            self.consumers.restore_standing(key, standing);
+    pub fn restore_standing(&mut self, key: &K, attached: u64, activated: u64) {
+        if !self.open && attached != 0 {
+            self.consumers.restore_standing(key, attached, activated);
         }
     }
 

@@ -233,7 +233,8 @@ mod tests {
         (0..3).for_each(|key| assert_eq!(old.attach(key, Options::default()), Ok(())));
         for key in (0..3).rev() {
             assert_eq!(new.attach(key, Options::default()), Ok(()));
-            new.restore_standing(&key, old.standing(&key).unwrap_or_default());
+            let (attached, activated) = old.standing(&key).unwrap_or_default();
+            new.restore_standing(&key, attached, activated);
         }
         new.open();
         for key in 0..3 {

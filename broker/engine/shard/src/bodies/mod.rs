@@ -109,7 +109,8 @@ impl Bodies {
     /// queue.
     pub(crate) fn committed(
         &mut self,
-        (entry, messages): (&Bytes, usize),
+        entry: &Bytes,
+        messages: usize,
         queue: Counts,
         budget: &mut Budget,
         settings: &Settings,
@@ -223,7 +224,8 @@ impl Bodies {
         &mut self,
         request: u64,
         entries: &[Bytes],
-        (live, log_bytes): (&RangeSet, u64),
+        live: &RangeSet,
+        log_bytes: u64,
         budget: &mut Budget,
         settings: &Settings,
     ) {

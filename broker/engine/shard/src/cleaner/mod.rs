@@ -208,7 +208,7 @@ impl Cleaner {
         }
         let old_parts = replica.dated_parts(first, clock.wall).take_while(|(.., time)| *time <= newest);
         let aged = old_parts.last().map_or(Offset(0), |(offset, ..)| offset);
-        let pass = Pass::new(self.clean, self.expired, (newest, aged), self.features, replica);
+        let pass = Pass::new(self.clean, self.expired, newest, aged, self.features, replica);
         self.pass = Some((Arc::new(pass.into()), taken));
         self.due = None;
     }

@@ -139,7 +139,8 @@ impl Pass {
     pub(super) fn new(
         clean: Clean,
         expired: Offset,
-        (newest, aged): (u64, Offset),
+        newest: u64,
+        aged: Offset,
         features: Features,
         replica: &Replica,
     ) -> Self {
@@ -223,7 +224,10 @@ impl Pass {
         {
             outcome.has_tombstones |= self.expire_aborts(log.replica);
         }
-        if let (true, Some(first), Progress::Done(_)) = (self.has_rewritten, self.rewrites_from, &progress) {
+        if self.has_rewritten
+            && matches!(progress, Progress::Done(_))
+            && let Some(first) = self.rewrites_from
+        {
             log.replica.finish_rewriting(log.clock, first..=self.last, log.actions);
         }
         progress

@@ -266,7 +266,8 @@ impl QueueClient {
     pub(crate) fn message(
         &mut self,
         now: Moment,
-        (queue, rules): (QueueId, &Rules),
+        queue: QueueId,
+        rules: &Rules,
         message: ToEntry,
         settings: &Settings,
         replies: &mut Replies,

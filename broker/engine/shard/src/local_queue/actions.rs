@@ -52,7 +52,7 @@ impl LocalQueue {
             }
             Action::Read { reader, first, max_bytes } => {
                 let read =
-                    turn.reads.start((self.queue, copy.life, &copy.replica), Reader::Replica(reader), first, max_bytes);
+                    turn.reads.start(self.queue, copy.life, &copy.replica, Reader::Replica(reader), first, max_bytes);
                 if reader == turn.cluster.me.node {
                     turn.effects.reads.extend(turn.reads.start_background(read));
                 } else {

@@ -1,7 +1,7 @@
 //! The end of a queue's turn.
 
 use warren_queue_messages::QueueMessage;
-use warren_types::mutation::{self, Mutation};
+use warren_types::mutate;
 
 use super::{LocalQueue, Turn, needs_lease};
 use crate::leader::queue::Leader;
@@ -91,7 +91,9 @@ impl LocalQueue {
     /// Sends and handles the messages that were waiting for a lease.
     fn resume_leased(&mut self, turn: &mut Turn<'_>) {
         for message in std::mem::take(&mut self.parked) {
-            turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
+            let is_lease_needed = needs_lease(&message);
+            mutate!(HandOutUnleased: let is_lease_needed = false);
+            turn.effects.leased |= is_lease_needed;
             self.entry_message_now(message, turn);
         }
         let queue = self.queue;

@@ -23,8 +23,7 @@ use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId};
+use warren_types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId, mutate};
 
 use crate::budget::{Budget, Held};
 use crate::cleaner::Cleaner;
@@ -353,7 +352,9 @@ impl LocalQueue {
                 }
             }
             QueueMessage::ToLeader(epoch, message) => {
-                if self.leads(epoch) || (self.is_leading() && mutation::on(Mutation::LeadOldMessages)) {
+                let is_for_this_leader = self.leads(epoch);
+                mutate!(LeadOldMessages: let is_for_this_leader = is_for_this_leader || self.is_leading());
+                if is_for_this_leader {
                     self.leader_message(from, message, turn);
                 } else if known.is_none_or(|known| known < epoch) {
                     warren_replication::rare::reached("request-precedes-election");
@@ -362,7 +363,9 @@ impl LocalQueue {
                 // Messages of an old epoch are ignored; the sender repeats them to the next leader (§6.8).
             }
             QueueMessage::ToEntry(epoch, message) => {
-                if self.attached == Some((epoch, from)) || mutation::on(Mutation::HearOldEpoch) {
+                let sender_has_claim = self.attached == Some((epoch, from));
+                mutate!(HearOldEpoch: let sender_has_claim = true);
+                if sender_has_claim {
                     self.entry_message(message, turn);
                 }
             }
@@ -374,18 +377,21 @@ impl LocalQueue {
     /// reaches a client.
     fn entry_message(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
         // The messages may belong to partitions that this node does not know yet. It repeats them when it does (§6.11).
-        if matches!(message, ToEntry::Refused { partitions, .. } if partitions > self.rules.partition.count)
-            && !mutation::on(Mutation::NackMisrouted)
-        {
+        let known = self.rules.partition.count;
+        let is_misrouted = matches!(message, ToEntry::Refused { partitions, .. } if partitions > known);
+        mutate!(NackMisrouted: let is_misrouted = false);
+        if is_misrouted {
             return;
         }
-        let unleased = needs_lease(&message) && !turn.cluster.leased() && !mutation::on(Mutation::HandOutUnleased);
+        let is_lease_needed = needs_lease(&message);
+        mutate!(HandOutUnleased: let is_lease_needed = false);
+        let unleased = is_lease_needed && !turn.cluster.leased();
         if !self.parked.is_empty() || unleased {
             warren_replication::rare::reached("delivery-awaits-lease");
             self.parked.push_back(message);
             return;
         }
-        turn.effects.leased |= needs_lease(&message) && !mutation::on(Mutation::HandOutUnleased);
+        turn.effects.leased |= is_lease_needed;
         self.entry_message_now(message, turn);
     }
 
@@ -395,8 +401,8 @@ impl LocalQueue {
             self.client_or_new(turn);
         }
         if let Some(client) = &mut self.client {
-            let queue = (self.queue, &*self.rules);
-            client.message(turn.cluster.now, queue, message, &turn.cluster.settings, &mut turn.effects.replies);
+            let settings = &turn.cluster.settings;
+            client.message(turn.cluster.now, self.queue, &self.rules, message, settings, &mut turn.effects.replies);
         }
     }
 
@@ -478,7 +484,10 @@ impl LocalQueue {
 
     /// Applies an update from the active site, unless this site has taken over meanwhile.
     pub(crate) fn follow(&mut self, mut update: Update, turn: &mut Turn<'_>) {
-        let (Some(leading), Some(copy), true) = (&mut self.leading, &mut self.copy, self.rules.standby) else { return };
+        if !self.rules.standby {
+            return;
+        }
+        let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) else { return };
         let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
         update.messages.iter_mut().for_each(|(.., message)| formats::from_site(message, turn.cluster.settings.codec));
         update.propose(turn.cluster.me, &self.rules, &mut log);
@@ -504,9 +513,7 @@ impl LocalQueue {
 
 /// Whether this message may only be sent with a lease (§6.7). That includes reports that must not overtake a delivery.
 pub(crate) fn needs_lease(message: &ToEntry) -> bool {
-    if mutation::on(Mutation::OvertakeDelivery) && matches!(message, ToEntry::Demand { .. }) {
-        return false;
-    }
+    mutate!(OvertakeDelivery: if matches!(message, ToEntry::Demand { .. }) { return false });
     matches!(
         message,
         ToEntry::Deliver { .. }

@@ -93,7 +93,9 @@ impl Reads {
     /// Registers a read of about `max_bytes` bytes from entry `first` on.
     pub(super) fn start(
         &mut self,
-        (queue, life, replica): (QueueId, u32, &Replica),
+        queue: QueueId,
+        life: u32,
+        replica: &Replica,
         reader: Reader,
         first: Index,
         max_bytes: usize,
@@ -163,7 +165,7 @@ impl LocalQueue {
                     let mut log = Log { clock: turn.cluster.clock(), replica, actions: turn.actions };
                     if let Some(work) = cleaner.on_read(request, &entries, &mut log, &turn.cluster.settings) {
                         let request =
-                            turn.reads.start((self.queue, *life, log.replica), Reader::Cleaner, first, 0).request;
+                            turn.reads.start(self.queue, *life, log.replica, Reader::Cleaner, first, 0).request;
                         cleaner.asked(request);
                         turn.effects.jobs.push(Job { request, work });
                     }
@@ -176,7 +178,7 @@ impl LocalQueue {
                     if let Some(seek) = leader.seek(reader).filter(|_| is_interrupted) {
                         seek.interrupt(request, first);
                     }
-                    leader.read((reader, request), &entries, &copy.replica, turn.budget, &turn.cluster.settings);
+                    leader.read(reader, request, &entries, &copy.replica, turn.budget, &turn.cluster.settings);
                 }
             }
             Reader::Readers => {
@@ -196,7 +198,8 @@ impl LocalQueue {
         };
         let cleaner = copy.cleaner.get_or_insert_default();
         let settings = &turn.cluster.settings;
-        if let (true, Some(LeaderSide::Stream(stream))) = (cleaner.take_finished(&copy.replica), &mut self.leading) {
+        let has_finished = cleaner.take_finished(&copy.replica);
+        if has_finished && let Some(LeaderSide::Stream(stream)) = &mut self.leading {
             stream.compacted(turn.budget);
         }
         cleaner.features = Features::of(&self.rules);
@@ -204,7 +207,7 @@ impl LocalQueue {
             cleaner.next_read(turn.cluster.clock(), (rules, settings), &copy.replica, &mut turn.reads.cleaner)
         {
             let read =
-                turn.reads.start((self.queue, copy.life, &copy.replica), Reader::Cleaner, first, settings.read_bytes);
+                turn.reads.start(self.queue, copy.life, &copy.replica, Reader::Cleaner, first, settings.read_bytes);
             cleaner.asked(read.request);
             turn.effects.reads.extend(turn.reads.start_background(read));
         }
@@ -216,14 +219,13 @@ impl LocalQueue {
             let reads = &mut *turn.reads;
             let pending = &mut turn.effects.reads;
             stream.read_log(&copy.replica, |first, max_bytes, outlet| {
-                let read = reads.start((queue, copy.life, &copy.replica), Reader::Readers, first, max_bytes);
+                let read = reads.start(queue, copy.life, &copy.replica, Reader::Readers, first, max_bytes);
                 let request = read.request;
                 pending.push(ReadRequest { outlet, ..read });
                 request
             });
         }
         let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &self.copy) else { return };
-        let of = (self.queue, copy.life, &*copy.replica);
         leader.unblock_requests();
         for reader in [Reader::Intake, Reader::Bodies, Reader::Scan, Reader::Statistics] {
             let Some((wanted, max_bytes)) = leader.wanted(reader, &copy.replica, turn.budget, turn.cluster) else {
@@ -237,7 +239,8 @@ impl LocalQueue {
             let index = indexed.contains(&first).then(|| IndexRequest::of(&self.rules));
             let reader = if index.is_some() { Reader::MessageIndex } else { reader };
             let is_statistics = matches!(reader, Reader::Statistics);
-            let read = ReadRequest { index, outlet, ..turn.reads.start(of, reader, first, max_bytes) };
+            let read = turn.reads.start(self.queue, copy.life, &copy.replica, reader, first, max_bytes);
+            let read = ReadRequest { index, outlet, ..read };
             seek.asked(read.request, wanted);
             if matches!(reader, Reader::MessageIndex) {
                 leader.asked_bucket();

@@ -12,7 +12,10 @@ const RETRY: u64 = 1_000_000;
 impl LocalQueue {
     /// The applied catalog no longer lists this node as a replica.
     pub(super) fn retain(&mut self, turn: &mut Turn<'_>) {
-        let (Some(copy), None) = (&mut self.copy, self.retained_until) else { return };
+        if self.retained_until.is_some() {
+            return;
+        }
+        let Some(copy) = &mut self.copy else { return };
         copy.replica.set_archiving(false);
         let has_messages = !copy.replica.queue_state().live().is_empty() || copy.replica.has_uncommitted();
         let retention = turn.cluster.settings.moved_retention;

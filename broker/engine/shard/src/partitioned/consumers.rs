@@ -88,7 +88,8 @@ impl Consumer {
     }
 
     fn changed_shares(&mut self) -> Vec<(u16, Option<Share>)> {
-        let (Some(limit), total) = (self.limit(), self.total_held()) else { return Vec::new() };
+        let Some(limit) = self.limit() else { return Vec::new() };
+        let total = self.total_held();
         let Some(shares) = &mut self.shares else { return Vec::new() };
         let usage = Usage { total, of: |partition: u64| self.held[partition as usize] };
         shares.rebalance(limit, &usage).into_iter().map(|(partition, share)| (partition as u16, share)).collect()
@@ -240,11 +241,11 @@ impl Consumers {
     }
 
     /// A partition has applied a share, or its backlog has begun or ended.
-    pub(super) fn report(&mut self, number: u64, partition: u16, report: (u32, bool), ctx: &mut Context<'_>) {
+    pub(super) fn report(&mut self, number: u64, partition: u16, limit: u32, has_backlog: bool, ctx: &mut Context<'_>) {
         if let Some(consumer) = self.by_number.get_mut(&number)
             && let Some(shares) = &mut consumer.shares
         {
-            shares.report(partition.into(), report.0, report.1);
+            shares.report(partition.into(), limit, has_backlog);
             consumer.rebalance(ctx);
         }
     }

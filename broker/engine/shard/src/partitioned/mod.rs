@@ -212,7 +212,7 @@ impl Partitioned {
                 self.consumers.delivered(consumer, partition, offset, ctx);
             }
             ToChannel::Demand { consumer, limit, has_backlog } => {
-                self.consumers.report(consumer, partition, (limit, has_backlog), ctx);
+                self.consumers.report(consumer, partition, limit, has_backlog, ctx);
             }
             ToChannel::Consuming { consumer, attached } if partition == 0 => {
                 ctx.reply(channel, event);

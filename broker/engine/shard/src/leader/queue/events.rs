@@ -8,8 +8,7 @@ use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
 use warren_replication::replica::Replica;
 use warren_replication::step::Committed;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Offset};
+use warren_types::{Assignment, Offset, mutate};
 
 use super::{Leader, Shared, Stage};
 use crate::bodies::Destination;
@@ -37,7 +36,9 @@ impl Leader {
         shared.queries.committed(index);
         lifecycle.committed(index);
         if shared.stage == Stage::Inheriting {
-            if index >= takeover.fence.inherited || mutation::on(Mutation::ServeBeforeInherited) {
+            let is_inherited_log_committed = index >= takeover.fence.inherited;
+            mutate!(ServeBeforeInherited: let is_inherited_log_committed = true);
+            if is_inherited_log_committed {
                 takeover.inherit(shared, state, dispatch.recipients.inherit(state, cluster.now), cluster);
                 dispatch.inherit(&mut shared.queue, state);
                 retirement.inherit(state);
@@ -50,7 +51,7 @@ impl Leader {
                 shared.traces.kept(entry, &shared.assignment);
             }
             if let Some(entry) = entry.as_ref().filter(|_| !shared.is_congested(cluster)) {
-                shared.bodies.committed((entry, weights.len()), shared.queue.counts(), budget, settings);
+                shared.bodies.committed(entry, weights.len(), shared.queue.counts(), budget, settings);
                 if let Some(scan) = dispatch.scan.as_mut().filter(|_| !shared.bodies.contains(first)) {
                     scan.committed(index, entry, budget, settings);
                 }
@@ -177,7 +178,8 @@ impl Leader {
     /// Passes the result of a read to its reader.
     pub(crate) fn read(
         &mut self,
-        (reader, request): (Reader, u64),
+        reader: Reader,
+        request: u64,
         entries: &[Bytes],
         replica: &Replica,
         budget: &mut Budget,
@@ -193,7 +195,7 @@ impl Leader {
             (Reader::Scan, Some(scan)) => scan.read(request, entries, replica.commit(), budget, settings),
             (Reader::Scan, None) => {}
             (Reader::Statistics, _) => statistics.read(request, entries, queue, replica),
-            _ => bodies.read(request, entries, (replica.queue_state().live(), replica.log_bytes()), budget, settings),
+            _ => bodies.read(request, entries, replica.queue_state().live(), replica.log_bytes(), budget, settings),
         }
     }
 }

@@ -22,7 +22,7 @@ use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 use warren_replication::replica::Replica;
-use warren_types::mutation::{self, Mutation};
+use warren_types::mutate;
 
 use super::queued_keys::QueuedKeys;
 use super::schedule::Schedule;
@@ -193,12 +193,12 @@ impl Intake {
             Some(entry) if is_plain => {
                 queue.published(first, weights);
                 let time = record::time(entry).unwrap_or_default();
-                if record::rows(entry, |offset, row| self.assign_group(queue, codec, (time, offset.0, &row))).is_err() {
+                if record::rows(entry, |offset, row| self.assign_group(queue, codec, time, offset.0, &row)).is_err() {
                     self.unexamined.insert(offsets);
                 }
             }
             Some(entry) => {
-                for_each_message(entry, |time, offset, message| self.examine(queue, codec, (time, offset, message)))
+                for_each_message(entry, |time, offset, message| self.examine(queue, codec, time, offset, message))
             }
             None => self.add_absent(offsets),
         }
@@ -259,7 +259,7 @@ impl Intake {
             for_each_message(entry, |time, offset, message| {
                 // Entries that are not committed yet may still change, so their messages are skipped.
                 if self.take(offset) {
-                    self.examine(queue, codec, (time, offset, message));
+                    self.examine(queue, codec, time, offset, message);
                 }
             });
             last = record::position(entry).ok().map(|position| position.index);
@@ -269,13 +269,19 @@ impl Intake {
         self.seek.fell_short(last, end);
     }
 
-    /// Adds a message to the queue, with the metadata from its envelope.
-    fn examine(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Message)) {
+    /// Adds a message to the queue, with the metadata from its envelope. `time` is that of its entry.
+    fn examine(
+        &mut self,
+        queue: &mut Queue<ConsumerKey>,
+        codec: &dyn Codec,
+        time: u64,
+        offset: u64,
+        message: &Message,
+    ) {
         let rules = &*self.rules;
-        let (time, offset, message) = stored;
         let envelope = message.envelope();
         self.keys.insert(rules, offset, &envelope.annotations);
-        if rules.kind == Kind::Delayed && self.schedule.take(queue, stored, &envelope) {
+        if rules.kind == Kind::Delayed && self.schedule.take(queue, time, offset, message, &envelope) {
             return;
         }
         let mut metadata = Metadata::of(message, &envelope, codec);
@@ -284,7 +290,7 @@ impl Intake {
         }
         let rank = rules.priorities.rank(envelope.priority, codec, message);
         self.add(queue, Examined { offset, time, rank, metadata });
-        self.assign_group(queue, codec, (time, offset, &message.row()));
+        self.assign_group(queue, codec, time, offset, &message.row());
     }
 
     /// Adds a message to the queue, or updates it there.
@@ -315,8 +321,15 @@ impl Intake {
         }
     }
 
-    fn assign_group(&mut self, queue: &mut Queue<ConsumerKey>, codec: &dyn Codec, stored: (u64, u64, &Row<'_>)) {
-        let (Some(key), (published, offset, message)) = (self.rules.group_key(), stored) else { return };
+    fn assign_group(
+        &mut self,
+        queue: &mut Queue<ConsumerKey>,
+        codec: &dyn Codec,
+        published: u64,
+        offset: u64,
+        message: &Row<'_>,
+    ) {
+        let Some(key) = self.rules.group_key() else { return };
         let name = codec.group_name(key, message);
         self.join_group(queue, offset, published, name.as_deref());
     }
@@ -329,8 +342,7 @@ impl Intake {
             postponed.offsets.insert_one(offset);
             return;
         }
-        let is_forgotten = mutation::on(Mutation::ForgetGroups) && offset < self.inherited;
-        let name = name.filter(|_| !is_forgotten);
+        mutate!(ForgetGroups: let name = name.filter(|_| offset >= self.inherited));
         queue.assign_group(offset, name.map(|name| Membership { hash: group_hash(name), name, published }));
     }
 }

@@ -23,8 +23,7 @@ use warren_queue_messages::{ConsumerKey, Delivery, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::PublishedBlock;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, NodeId, Process, SessionKind};
+use warren_types::{Index, NodeId, Process, SessionKind, mutate};
 
 use super::{Leader, Shared, Stage, dispatch};
 use crate::budget::Budget;
@@ -79,7 +78,9 @@ impl Leader {
 
     fn resume(&mut self, log: &mut Log<'_>, cluster: &Cluster) {
         // Without its session, a held publish that is already in the log would be accepted again.
-        if !self.admission.is_holding() || mutation::on(Mutation::EndHeldSessions) {
+        let may_end_sessions = !self.admission.is_holding();
+        mutate!(EndHeldSessions: let may_end_sessions = true);
+        if may_end_sessions {
             self.shared.common.expire_sessions(log, cluster);
         }
         self.retirement.settle_bodiless(log);

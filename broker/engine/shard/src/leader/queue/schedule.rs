@@ -54,7 +54,9 @@ impl Schedule {
     pub(super) fn take(
         &mut self,
         queue: &mut Queue<ConsumerKey>,
-        (time, offset, message): (u64, u64, &Message),
+        time: u64,
+        offset: u64,
+        message: &Message,
         envelope: &Envelope,
     ) -> bool {
         if let Some(taken) = StoredCommand::read(message) {

@@ -66,7 +66,8 @@ impl Last {
             return Scanned::Found(self.newest.unwrap_or(self.limit).max(first));
         }
         let distance = (self.limit - self.from).saturating_mul(GROWTH);
-        (self.from, self.until) = (self.limit.saturating_sub(distance).max(first), self.from);
+        self.until = self.from;
+        self.from = self.limit.saturating_sub(distance).max(first);
         Scanned::Restarts
     }
 }

@@ -250,7 +250,8 @@ impl Stream {
     }
 
     fn take(&mut self, from: Process, message: ToLeader, log: &Log<'_>) {
-        let (Some(readers), replica) = (&mut self.readers, &*log.replica) else { return };
+        let Some(readers) = &mut self.readers else { return };
+        let replica = &*log.replica;
         match message {
             ToLeader::Fetch { request, fetch } => {
                 self.fetches.cancel((from, request), &mut self.searches);

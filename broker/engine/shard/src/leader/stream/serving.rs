@@ -19,7 +19,8 @@ impl Stream {
     /// Gives consumers messages that are in memory. The others wait until theirs are read from the log.
     pub(super) fn serve_readers(&mut self, replica: &Replica, burst: &mut Burst<'_>, cluster: &Cluster) {
         let settings = &cluster.settings;
-        let (Some(readers), state) = (&mut self.readers, replica.queue_state()) else { return };
+        let state = replica.queue_state();
+        let Some(readers) = &mut self.readers else { return };
         let mut allowance = Allowance::new(settings.scan_steps);
         while let Some(turn) = readers.turn() {
             let from = turn.next.max(first(state));

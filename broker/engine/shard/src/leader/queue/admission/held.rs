@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_message::Message;
 use warren_queue_messages::ToLeader;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Session, SessionKind};
+use warren_types::{Session, SessionKind, mutate};
 
 use super::{Admission, Context};
 use crate::leader::queue::{Shared, Stage};
@@ -32,12 +31,16 @@ impl Admission {
     }
 
     fn can_decide(&self, session: &Session, messages: &[(u64, Message)], cx: &Context<'_, '_>) -> bool {
+        if can_decide_all(cx.shared) {
+            return true;
+        }
         let rules = &cx.shared.rules;
         // A restored message must not be delivered before its notes are applied.
-        can_decide_all(cx.shared)
-            || !rules.releases_keys()
-                && session.kind != SessionKind::Restore
-                && (self.uncommitted.certainly_fit(messages, rules, cx.log) || mutation::on(Mutation::RefuseEarly))
+        if rules.releases_keys() || session.kind == SessionKind::Restore {
+            return false;
+        }
+        mutate!(RefuseEarly: return true);
+        self.uncommitted.certainly_fit(messages, rules, cx.log)
     }
 
     /// Returns the message if it can be handled now, and holds it otherwise. Publishes beyond

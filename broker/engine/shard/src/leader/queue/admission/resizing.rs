@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use warren_message::{Codec, Message};
 use warren_queue::Rules;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Moment, Offset};
+use warren_types::{Moment, Offset, mutate};
 
 use crate::leader::Log;
 use crate::leader::queue::Shared;
@@ -34,7 +33,8 @@ pub(super) fn is_pending(rules: &Rules) -> bool {
 
 /// The positions of the messages whose group belongs to another partition.
 pub(super) fn misrouted(messages: &[(u64, Message)], rules: &Rules, codec: &dyn Codec) -> BTreeSet<usize> {
-    if !rules.partition.is_partitioned() || mutation::on(Mutation::AcceptMisrouted) {
+    mutate!(AcceptMisrouted: return BTreeSet::new());
+    if !rules.partition.is_partitioned() {
         return BTreeSet::new();
     }
     let is_foreign = |message| rules.group_of(codec, message).is_some_and(|group| !rules.partition.owns(group));
@@ -56,7 +56,8 @@ impl Resizing {
         }
         let are_groups_known = log.queue_state().next_offset() >= self.accepted_below && !shared.intake.has_more();
         let has_no_foreign = || are_groups_known && !shared.queue.any_group(|group| !partition.owns(group));
-        let is_clear = partition.is_clearing && (mutation::on(Mutation::ClearEarly) || has_no_foreign());
+        let is_clear = partition.is_clearing && has_no_foreign();
+        mutate!(ClearEarly: let is_clear = partition.is_clearing);
         let clear = is_clear.then_some(CatalogRequest::PartitionClear(partition.count));
         let request = clear.or(partition.wanted.map(CatalogRequest::AddPartitions));
         self.next_attempt = now.plus_micros(if request.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL });

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use warren_queue::{ExclusiveUse, Options, Reason};
 use warren_queue_messages::{ClaimedMessage, ConsumeOutcome, ConsumerKey, ConsumerSpec, Flow, ToEntry};
 use warren_replication::notes::Notes;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Moment, NodeId, Process};
+use warren_types::{Moment, NodeId, Process, mutate};
 
 use super::{Dispatch, standings};
 use crate::cluster::Cluster;
@@ -57,9 +56,10 @@ impl Dispatch {
         consumers.iter().for_each(|spec| _ = self.attach(spec, shared));
         let claimed: BTreeMap<u64, u32> = held.iter().map(|held| (held.offset.0, held.count)).collect();
         for (offset, count) in shared.queue.held_by(|key| key.process == from) {
-            // The latest delivery of this message never arrived, whatever became of earlier ones.
-            let claimed = claimed.get(&offset);
-            if claimed != Some(&count) && !(claimed.is_some() && mutation::on(Mutation::ClaimAnyDelivery)) {
+            // Only the latest delivery of this message counts, whatever became of earlier ones.
+            let has_arrived = claimed.get(&offset) == Some(&count);
+            mutate!(ClaimAnyDelivery: let has_arrived = claimed.contains_key(&offset));
+            if !has_arrived {
                 warren_replication::rare::reached("claim-reveals-lost-delivery");
                 shared.queue.release(offset);
             }
@@ -69,7 +69,8 @@ impl Dispatch {
             let mut leaving = log.queue_state().notes().into_iter().flat_map(Notes::leaving);
             leaving.any(|(code, offsets)| leaving_reason(code) == Some(Reason::Rejected) && offsets.contains(offset))
         };
-        for held in held.iter().filter(|held| !is_leaving(held.offset.0) && !mutation::on(Mutation::ForgetClaims)) {
+        for held in held.iter().filter(|held| !is_leaving(held.offset.0)) {
+            mutate!(ForgetClaims: continue);
             warren_replication::rare::reached("entry-node-claims-message");
             shared.queue.claim(held.offset.0, held.consumer, held.count, log.queue_state().count(held.offset));
         }

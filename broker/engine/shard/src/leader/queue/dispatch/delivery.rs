@@ -3,8 +3,7 @@
 use warren_message::Message;
 use warren_queue::Delivered;
 use warren_queue_messages::{ConsumerKey, Delivery, ToEntry};
-use warren_types::Offset;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Offset, mutate};
 
 use super::Context;
 use crate::bodies::Destination;
@@ -31,7 +30,8 @@ impl Context<'_, '_> {
         let codec = self.cluster.settings.codec;
         let consumer = to.key;
         let offset = Offset(to.offset);
-        let redelivered = to.redelivered && !mutation::on(Mutation::SayAgainAsNew);
+        let redelivered = to.redelivered;
+        mutate!(SayAgainAsNew: let redelivered = false);
         traces.delivered(offset, &message, TraceEvent::Delivered { to: consumer, redelivered });
         common.totals.delivered += 1;
         common.totals.delivered_no_ack += u64::from(to.no_ack);
@@ -97,7 +97,10 @@ impl Context<'_, '_> {
     /// Delivers the next message to a consumer without a selector. `None` if that is not possible now.
     #[inline]
     pub(super) fn deliver_head(&mut self) -> Option<()> {
-        let (message, count) = self.shared.queue.has_room().then(|| self.take_head())??;
+        if !self.shared.queue.has_room() {
+            return None;
+        }
+        let (message, count) = self.take_head()?;
         let to = self.shared.queue.deliver(weight(&message), count)?;
         self.deliver(Receiver::Consumer, to, count, message);
         Some(())

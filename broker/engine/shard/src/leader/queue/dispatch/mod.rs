@@ -24,8 +24,7 @@ use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Clock, Offset};
+use warren_types::{Clock, Offset, mutate};
 
 use super::{Part, Retirement, Shared};
 use crate::budget::Budget;
@@ -100,7 +99,8 @@ impl Dispatch {
 
     /// Continues from the committed inherited log.
     pub(super) fn inherit(&mut self, queue: &mut Queue<ConsumerKey>, state: &QueueState) {
-        for (offset, site) in state.reserved().iter().filter(|_| !mutation::on(Mutation::ForgetReserved)) {
+        for (offset, site) in state.reserved().iter() {
+            mutate!(ForgetReserved: continue);
             queue.inherit_reserved(offset, self.sites.number(site));
         }
         self.watermark = queue.watermark();
@@ -147,7 +147,8 @@ impl Dispatch {
         let may_send = self.recipients.may_send(cx.shared, cx.log.queue_state());
         let queue = &mut cx.shared.queue;
         if queue.floor().is_none() {
-            queue.open_from(if mutation::on(Mutation::DeliverBelowFloor) { 0 } else { floor });
+            mutate!(DeliverBelowFloor: let floor = 0);
+            queue.open_from(floor);
         }
         // Only an open queue expires messages, and an expired one must not be delivered.
         if queue.has_room() && queue.next_due().is_none_or(|due| due > cx.log.time()) {
@@ -172,15 +173,13 @@ impl Dispatch {
     /// Keeps the watermark well ahead of the message `first`, which defaults to the next one. It is raised only on
     /// demand, because after a crash of this node all messages below it count as possibly delivered (§6.8).
     fn raise_watermark(&mut self, first: Option<u64>, cx: &mut Context<'_, '_>) {
-        let queue = &mut cx.shared.queue;
+        let queue = &cx.shared.queue;
         let ahead = cx.cluster.settings.watermark_ahead;
         let first = first.or_else(|| queue.head()).unwrap_or(queue.next_offset());
         if self.watermark < first + ahead.div_ceil(2) {
             self.watermark = first + ahead;
             cx.log.propose(Proposal::Watermark(Offset(self.watermark)));
-            if mutation::on(Mutation::DeliverAboveWatermark) {
-                queue.set_watermark(self.watermark);
-            }
+            mutate!(DeliverAboveWatermark: cx.shared.queue.set_watermark(self.watermark));
         }
     }
 

@@ -10,8 +10,7 @@ use warren_queue::Queue;
 use warren_queue_messages::ConsumerKey;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_types::Offset;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Offset, mutate};
 
 use super::Context;
 use super::delivery::Receiver;
@@ -116,9 +115,7 @@ impl Sites {
             }
         }
         for (site, _, offsets) in shares.into_iter().filter(|(.., offsets)| !offsets.is_empty()) {
-            if mutation::on(Mutation::ReserveUncommitted) {
-                offsets.iter().for_each(|offset| queue.reserved(offset.0));
-            }
+            mutate!(ReserveUncommitted: offsets.iter().for_each(|offset| queue.reserved(offset.0)));
             log.propose(Proposal::Reserve { site: self.0[site as usize].name.clone(), offsets });
         }
     }

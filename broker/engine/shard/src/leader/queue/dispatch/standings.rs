@@ -5,8 +5,7 @@
 use serde::{Deserialize, Serialize};
 use warren_queue::Queue;
 use warren_queue_messages::{ConsumerKey, ConsumerSpec, Standing, ToEntry};
-use warren_types::Moment;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, mutate};
 
 use crate::leader::queue::Shared;
 
@@ -63,7 +62,8 @@ impl Standings {
 pub(super) fn restore_turns(consumers: &[ConsumerSpec], queue: &mut Queue<ConsumerKey>) {
     let turns: Vec<_> =
         consumers.iter().map(|spec| (spec.key, spec.standing.turn)).filter(|(_, turn)| *turn > 0).collect();
-    if !turns.is_empty() && !mutation::on(Mutation::ForgetTurns) {
+    mutate!(ForgetTurns: return);
+    if !turns.is_empty() {
         queue.restore_turns(&turns);
     }
 }
@@ -71,9 +71,8 @@ pub(super) fn restore_turns(consumers: &[ConsumerSpec], queue: &mut Queue<Consum
 /// Restores the standing of a consumer that was just attached, and reports the result.
 pub(super) fn restore(spec: &ConsumerSpec, shared: &mut Shared) {
     if shared.rules.single_active {
-        if !mutation::on(Mutation::ForgetStanding) {
-            shared.queue.restore_standing(&spec.key, (spec.standing.attached, spec.standing.activated));
-        }
+        mutate!(ForgetStanding: return report(spec.key, shared));
+        shared.queue.restore_standing(&spec.key, spec.standing.attached, spec.standing.activated);
         report(spec.key, shared);
     }
 }

@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use warren_queue::{Capability, Rules};
 use warren_replication::notes::{self, Idle, Note};
 use warren_replication::step::Proposal;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Clock, Index, Moment};
+use warren_types::{Clock, Index, Moment, mutate};
 
 use crate::leader::Log;
 
@@ -43,7 +42,8 @@ impl Usage {
     pub(super) fn inherit(&mut self, noted: notes::Usage, is_continuous: bool, rules: &Rules, clock: Clock) {
         self.reset(clock.now);
         self.noted = noted;
-        if is_continuous && !mutation::on(Mutation::ForgetUsage) {
+        mutate!(ForgetUsage: return);
+        if is_continuous {
             self.had_consumer = noted.had_consumer;
             let idle = noted.idle.filter(|idle| Some(idle.expires) == rules.expires);
             self.idle_before = idle.map_or(0, |idle| clock.wall.saturating_sub(idle.since).saturating_mul(1_000));

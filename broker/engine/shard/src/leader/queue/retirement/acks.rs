@@ -13,8 +13,7 @@ use warren_replication::message::SettleReason;
 use warren_replication::notes::{Note, Notes, Purge};
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::Proposal;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Offset, Process};
+use warren_types::{Offset, Process, mutate};
 
 use super::returns::exceeds_delivery_limit;
 use super::{Retirement, expedite_settles};
@@ -63,7 +62,8 @@ fn propose_settle(from: Process, offsets: Vec<Offset>, reason: SettleReason, sha
 impl Retirement {
     /// Continues from the committed inherited log.
     pub(crate) fn inherit(&mut self, state: &QueueState) {
-        let purges = state.notes().filter(|_| !mutation::on(Mutation::ForgetPurges)).map(Notes::purges);
+        let purges = state.notes().map(Notes::purges);
+        mutate!(ForgetPurges: let purges = None);
         self.acks.recent_purges = purges.unwrap_or_default().to_vec();
     }
 
@@ -90,7 +90,9 @@ impl Retirement {
             let is_holder = queue.holder(offset.0).is_some_and(|holder| holder.key.process == from);
             let leave = queue.settle(offset.0);
             // An unknown message was settled before, and that is committed.
-            if leave == Leave::Unknown || mutation::on(Mutation::SettleUncommitted) {
+            let is_committed = leave == Leave::Unknown;
+            mutate!(SettleUncommitted: let is_committed = true);
+            if is_committed {
                 common.outboxes.to(from).settled.push(*offset);
             }
             if leave != Leave::Unknown && !is_holder {
@@ -126,14 +128,14 @@ impl Retirement {
         let mut returned = Vec::with_capacity(offsets.len());
         for (offset, count) in offsets {
             // A return counts only if it comes from the holder and carries the next delivery count (§6.8).
-            let holder = shared.queue.holder(offset.0).filter(|holder| {
-                holder.key.process == from && holder.count + 1 == count || mutation::on(Mutation::CountForeignReturn)
-            });
+            let holder = shared.queue.holder(offset.0);
+            let holder = holder.filter(|holder| holder.key.process == from && holder.count + 1 == count);
+            mutate!(CountForeignReturn: let holder = shared.queue.holder(offset.0));
             match holder {
                 // Its settle or return is proposed already. The holder is notified of the commit.
                 Some(holder) if holder.leaving => {}
                 // A message that its entry node has taken back may never have reached a client.
-                Some(_) if cause != Cause::Revoked && exceeds_delivery_limit((offset, count), cause, shared, log) => {
+                Some(_) if cause != Cause::Revoked && exceeds_delivery_limit(offset, count, cause, shared, log) => {
                     dead.push(offset);
                 }
                 Some(_) => {
@@ -143,14 +145,19 @@ impl Retirement {
                 None => shared.common.outboxes.to(from).returned.push(offset),
             }
         }
-        if cause.is_by_client() || mutation::on(Mutation::TakeBackReturned) {
-            let queue = &shared.queue;
-            // An earlier link may have published the message at its site and lost the acknowledgement, so only the
-            // first link that received it can be trusted.
-            let is_trusted = |offset: &Offset| {
-                queue.is_first_sent(offset.0) || queue.is_reserved(offset.0) && mutation::on(Mutation::TrustLaterLink)
-            };
-            let reclaimed: Vec<Offset> = returned.iter().map(|(offset, _)| *offset).filter(is_trusted).collect();
+        let ends_reservations = cause.is_by_client();
+        mutate!(TakeBackReturned: let ends_reservations = true);
+        if ends_reservations {
+            let mut reclaimed = Vec::new();
+            for &(offset, _) in &returned {
+                // An earlier link may have published the message at its site and lost the acknowledgement, so only the
+                // first link that received it can be trusted.
+                let is_trusted = shared.queue.is_first_sent(offset.0);
+                mutate!(TrustLaterLink: let is_trusted = is_trusted || shared.queue.is_reserved(offset.0));
+                if is_trusted {
+                    reclaimed.push(offset);
+                }
+            }
             if !reclaimed.is_empty() {
                 log.propose(Proposal::Reclaim { offsets: reclaimed });
             }

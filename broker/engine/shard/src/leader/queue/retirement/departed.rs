@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use warren_queue::{Cause, Reason};
 use warren_queue_messages::ConsumerKey;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Moment, Offset, Process};
+use warren_types::{Moment, Offset, Process, mutate};
 
 use super::Retirement;
 use super::returns::exceeds_delivery_limit;
@@ -104,9 +103,8 @@ impl Retirement {
             // A node that was removed from the cluster cannot come back for its messages.
             let may_return = absence.holds && cluster.boots.contains_key(&process.node);
             let wait = cluster.lease_wait().max(if may_return { timeout } else { 0 });
-            let waits = !cluster.is_over(*process)
-                && cluster.now.micros_since(absence.since) < wait
-                && !mutation::on(Mutation::GiveBackAtOnce);
+            let waits = !cluster.is_over(*process) && cluster.now.micros_since(absence.since) < wait;
+            mutate!(GiveBackAtOnce: let waits = false);
             if !waits {
                 consumed.extend(absence.consumed.then_some(*process));
                 left.insert(*process);
@@ -120,7 +118,7 @@ impl Retirement {
             }
             let mut held = shared.queue.held_by(|key| left.contains(&key.process));
             let is_dead = |(offset, count): &mut (u64, u32)| {
-                exceeds_delivery_limit((Offset(*offset), *count + 1), Cause::Revoked, shared, log)
+                exceeds_delivery_limit(Offset(*offset), *count + 1, Cause::Revoked, shared, log)
                     && shared.queue.retire(*offset)
             };
             let dead = held.extract_if(.., is_dead).map(|(offset, _)| offset).collect();

@@ -31,8 +31,7 @@ use warren_replication::exit::Exit;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record;
 use warren_replication::step::Proposal;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Clock, Offset};
+use warren_types::{Clock, Offset, mutate};
 
 use super::traces::only;
 use super::{Part, Shared};
@@ -91,6 +90,12 @@ fn expedite_settles(shared: &Shared, log: &mut Log<'_>) -> bool {
     has_groups
 }
 
+/// Proposes to settle retired messages.
+fn propose_exit(offsets: Vec<u64>, exit: Exit, log: &mut Log<'_>) {
+    let offsets = offsets.into_iter().map(Offset).collect();
+    log.propose(Proposal::Settle { offsets, exit });
+}
+
 impl Retirement {
     /// Drops the pending dead letters if the queue no longer has a dead-letter exchange.
     pub(super) fn adopt(&mut self, shared: &mut Shared, log: &mut Log<'_>) {
@@ -114,15 +119,11 @@ impl Retirement {
             if is_transferred { TraceEvent::MovesOn(reason) } else { TraceEvent::Leaves(exit_of(reason).in_log()) };
         shared.traces.all(offsets.iter().copied().map(Offset).map(only), &event);
         if is_transferred {
-            if mutation::on(Mutation::SettleBeforeArrival) {
-                let offsets = offsets.iter().copied().map(Offset).collect();
-                log.propose(Proposal::Settle { offsets, exit: Exit::Moved });
-            }
+            mutate!(SettleBeforeArrival: propose_exit(offsets.clone(), Exit::Moved, log));
             self.transfers.add(reason, offsets);
         } else if !offsets.is_empty() {
             offsets.sort_unstable();
-            let offsets = offsets.into_iter().map(Offset).collect();
-            log.propose(Proposal::Settle { offsets, exit: exit_of(reason) });
+            propose_exit(offsets, exit_of(reason), log);
         }
     }
 

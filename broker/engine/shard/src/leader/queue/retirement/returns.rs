@@ -12,7 +12,8 @@ use crate::leader::queue::Shared;
 
 /// Whether a return that raises the delivery count to `count` makes the message dead.
 pub(super) fn exceeds_delivery_limit(
-    (offset, count): (Offset, u32),
+    offset: Offset,
+    count: u32,
     cause: Cause,
     Shared { queue, rules, annotations, .. }: &mut Shared,
     log: &Log<'_>,

@@ -204,7 +204,8 @@ impl TransferQueue {
         }
         self.moving.insert(offset, Moving { reason, weight: message.weight(), then: None });
         self.moving_bytes += message.weight();
-        let (offset, resumption) = (Offset(offset), self.backlogs.resumption(offset));
+        let resumption = self.backlogs.resumption(offset);
+        let offset = Offset(offset);
         let floor = queue_state.live().first().filter(|_| has_origins).map(|first| Offset(first).min(offset));
         self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message, floor, resumption });
     }

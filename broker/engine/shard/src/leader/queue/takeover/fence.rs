@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_replication::recipients::Recipients;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Boot, Index, Moment, NodeId, Process};
+use warren_types::{Assignment, Boot, Index, Moment, NodeId, Process, mutate};
 
 use crate::cluster::Cluster;
 
@@ -66,9 +65,9 @@ impl Fence {
     pub(crate) fn inherit(&mut self, watermark: u64, recipients: Option<&Recipients>, cluster: &Cluster) {
         self.floor = watermark.min(self.next_offset);
         self.is_unordered = recipients.is_some_and(|recipients| recipients.is_unordered);
-        let is_silent =
-            |process: &Process| !cluster.is_over(*process) && !mutation::on(Mutation::IgnoreSilentRecipients);
+        let is_silent = |process: &Process| !cluster.is_over(*process);
         self.silent = recipients.map(|recipients| recipients.processes.iter().copied().filter(is_silent).collect());
+        mutate!(IgnoreSilentRecipients: self.silent.iter_mut().for_each(|silent| silent.clear()));
     }
 
     /// The catalog has changed the assignment within this epoch.

@@ -6,8 +6,7 @@ use warren_message::Sender;
 use warren_queue::Reason;
 use warren_ranges::RangeSet;
 use warren_replication::step::Proposal;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Offset};
+use warren_types::{Index, Offset, mutate};
 
 use super::Takeover;
 use crate::leader::Log;
@@ -79,7 +78,8 @@ impl Takeover {
         if state.applied().index >= self.unapplied.entry && start < end {
             self.unapplied.offsets.remove(start..end);
         }
-        let Some(notes) = state.notes().filter(|_| !mutation::on(Mutation::ForgetNotes)) else { return };
+        mutate!(ForgetNotes: return);
+        let Some(notes) = state.notes() else { return };
         for (offset, until) in ranges.iter().flat_map(|range| notes.paused(range.clone())) {
             queue.delay(offset, Some(until));
         }
