@@ -92,6 +92,13 @@ pub(crate) fn name(node: NodeId) -> String {
     format!("node-{node}")
 }
 
+/// Applies a command, and panics if it breaks an invariant. The catalog checks them itself only with debug assertions.
+pub(crate) fn apply_checked(state: &mut State, command: &Command) -> (Result<Outcome, Refusal>, Vec<Change>) {
+    let applied = state.apply(command);
+    assert_eq!(state.check_invariants(), Ok(()));
+    applied
+}
+
 impl Catalog {
     pub(crate) fn new(snapshot_interval: usize) -> Self {
         let snapshots = vec![snapshot::encode(&State::default()).unwrap()];
@@ -104,7 +111,7 @@ impl Catalog {
 
     /// Commits the next command, and tells the nodes what it changes.
     pub(crate) fn commit(&mut self, command: &Command) -> Result<Outcome, Refusal> {
-        let (result, changes) = self.state.apply(command);
+        let (result, changes) = apply_checked(&mut self.state, command);
         for input in self.inputs(&self.state, &changes) {
             match &input {
                 Input::Queue(info) => drop(self.queues.insert(info.queue, Arc::clone(&info.assignment))),

@@ -9,7 +9,7 @@ use warren_history::violation;
 use warren_shard::step::Input;
 use warren_types::QueueId;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, apply_checked};
 use crate::violation::{Kind, Violation, malformed};
 
 struct Replay<'a> {
@@ -52,14 +52,15 @@ impl Replay<'_> {
     /// Adopts the last snapshot of a node that has applied this many commands.
     fn restore(&mut self, commands: usize) -> Result<(), Violation> {
         let (position, bytes) = self.cluster.snapshot(commands);
-        (self.position, self.state) = (position, snapshot::decode(bytes).map_err(malformed)?);
+        self.state = snapshot::decode(bytes).map_err(malformed)?;
+        self.position = position;
         self.notify(None);
         Ok(())
     }
 
     fn apply(&mut self, until: usize) {
         for (command, _) in &self.cluster.commands[self.position..until] {
-            let (_, changes) = self.state.apply(command);
+            let (_, changes) = apply_checked(&mut self.state, command);
             self.notify(Some(&changes));
         }
         self.position = until;

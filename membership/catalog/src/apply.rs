@@ -3,6 +3,7 @@
 use super::command::Command;
 use super::outcome::{Change, Outcome};
 use super::refusal::Refusal;
+use super::replication::Compared;
 use super::{Quota, State};
 
 impl State {
@@ -61,19 +62,21 @@ impl State {
             Command::Damaged { queue, process, damage } => self.damaged(*queue, process, *damage, changes),
             Command::Forget { node, live, force } => self.forget(*node, live, *force, changes),
             Command::ChangeIsr { queue, epoch, version, isr, trailing } => {
-                self.change_isr(*queue, (*epoch, *version), (isr, trailing), changes)
+                self.change_isr(*queue, Compared { epoch: *epoch, version: *version }, isr, trailing, changes)
             }
             Command::Offer { queue, epoch, process, end } => self.offer(*queue, *epoch, *process, *end, changes),
             Command::ElectUnclean { queues, live, time } => Ok(self.elect_unclean(queues, live, *time, changes)),
             Command::Elect { dead, live, unwilling, queues } => Ok(self.elect(dead, live, unwilling, queues, changes)),
             Command::Handover { queue, epoch, version, to, live, released } => {
-                self.hand_over(*queue, (*epoch, *version), *to, live, *released, changes)
+                self.hand_over(*queue, Compared { epoch: *epoch, version: *version }, *to, live, *released, changes)
             }
             Command::MovePrimary { group, to, live } => self.move_primary(group, *to, live, changes),
             Command::Resign { queue, epoch, version, live, released } => {
-                self.resign(*queue, (*epoch, *version), live, *released, changes)
+                self.resign(*queue, Compared { epoch: *epoch, version: *version }, live, *released, changes)
             }
-            Command::Depose { queue, epoch, version, live } => self.depose(*queue, (*epoch, *version), live, changes),
+            Command::Depose { queue, epoch, version, live } => {
+                self.depose(*queue, Compared { epoch: *epoch, version: *version }, live, changes)
+            }
             Command::LimitVhost { name, limits } => self.limit_vhost(name, limits.with(Quota::default()), changes),
             Command::LimitUser { name, limits } => self.limit_user(name, limits.with(Quota::default()), changes),
             Command::LimitVhostWithQuota { name, limits, quota } => {
@@ -86,16 +89,20 @@ impl State {
             Command::ClearTopicPermissions { user, vhost, exchange } => {
                 self.clear_topic_permissions(user, vhost, exchange.as_deref(), changes)
             }
-            Command::Retire { queue, epoch, version, node } => self.retire(*queue, (*epoch, *version), *node, changes),
+            Command::Retire { queue, epoch, version, node } => {
+                self.retire(*queue, Compared { epoch: *epoch, version: *version }, *node, changes)
+            }
             Command::Drain { node, drained } => self.drain(*node, *drained, changes),
             Command::Stop { process } => self.stop(process, changes),
             Command::Depart { process } => self.depart(process, changes),
             Command::PlanHandovers { moves } => Ok(self.plan_handovers(moves, changes)),
             Command::Synchronize { queue, on, live } => self.synchronize(*queue, *on, live, changes),
-            Command::KeepLeading { queue, epoch, version } => self.keep_leading(*queue, (*epoch, *version), changes),
+            Command::KeepLeading { queue, epoch, version } => {
+                self.keep_leading(*queue, Compared { epoch: *epoch, version: *version }, changes)
+            }
             Command::RaiseVersion { to } => Ok(self.raise_version(*to, changes)),
             Command::ForceElection { queue, epoch, version } => {
-                self.force_election(*queue, (*epoch, *version), changes)
+                self.force_election(*queue, Compared { epoch: *epoch, version: *version }, changes)
             }
             Command::Acknowledge { queue, up_to } => self.acknowledge(*queue, *up_to, changes),
             Command::Witness { queue, process, epoch, next } => self.witness(*queue, process, *epoch, *next, changes),
@@ -103,13 +110,13 @@ impl State {
             Command::Partitions(command) => self.change_partitions(command, changes),
             Command::SuperStream(command) => self.change_super_stream(command, changes),
             Command::DeclareCoordinatorStream { vhost, process, live } => {
-                self.declare_coordinator_stream(vhost, (*process, live), changes)
+                self.declare_coordinator_stream(vhost, *process, live, changes)
             }
             Command::DeclareMqttStateStream { vhost, process, live } => {
-                self.declare_mqtt_state_stream(vhost, (*process, live), changes)
+                self.declare_mqtt_state_stream(vhost, *process, live, changes)
             }
             Command::Conditional { subject, expected, command } => {
-                self.apply_conditional((subject, expected), command, changes)
+                self.apply_conditional(subject, expected, command, changes)
             }
             Command::ChangePolicies(change) => self.change_policies(change, changes),
             Command::Identified { id, command } => self.apply_identified(*id, command, changes),

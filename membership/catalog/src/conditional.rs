@@ -42,7 +42,8 @@ impl State {
 
     pub(super) fn apply_conditional(
         &mut self,
-        (subject, expected): (&Subject, &[u8]),
+        subject: &Subject,
+        expected: &[u8],
         command: &Command,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {

@@ -1,8 +1,7 @@
 //! Lengthens leases while the cluster is slow, and shortens them afterwards (§6.7). Times are in microseconds.
 
 use warren_replication::lease::{self, LeaseExtension};
-use warren_types::Moment;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Moment, mutate};
 
 use crate::{Capability, Change, Command, Outcome, State};
 
@@ -18,7 +17,8 @@ impl State {
 
     pub(crate) fn extend_leases(&mut self, granted: u64, changes: &mut Vec<Change>) -> Outcome {
         let LeaseExtension { awaited, version, .. } = self.lease_extension;
-        let awaited = if mutation::on(Mutation::ShortenWaitEarly) { granted } else { awaited.max(granted) };
+        let awaited = awaited.max(granted);
+        mutate!(ShortenWaitEarly: let awaited = granted);
         self.lease_extension = LeaseExtension { granted, awaited, version: version + 1 };
         changes.push(Change::LeaseExtension);
         Outcome::Done

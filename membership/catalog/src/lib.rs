@@ -210,8 +210,8 @@ impl State {
         let mut changes = Vec::new();
         let result = self.apply_into(command, &mut changes);
         // The check visits every queue, which would make large batches time out in the tests of other crates.
-        if cfg!(test) || self.queues.len() <= CHECKED_QUEUES {
-            debug_assert_eq!(self.check_invariants(), Ok(()));
+        if cfg!(test) || (cfg!(debug_assertions) && self.queues.len() <= CHECKED_QUEUES) {
+            assert_eq!(self.check_invariants(), Ok(()));
         }
         (result, changes)
     }

@@ -40,7 +40,8 @@ impl State {
     pub(super) fn declare_mqtt_state_stream(
         &mut self,
         vhost: &str,
-        (process, live): (Process, &[Process]),
+        process: Process,
+        live: &[Process],
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         if self.vhost(vhost)?.exchanges.contains_key(STATE_STREAM) {

@@ -75,6 +75,8 @@ impl State {
             return Err(Refusal::Stale(format!("{} cannot leave queue {id} now", self.name_of(node))));
         }
         self.amend(id, changes, |_, assignment| {
+            let has_other_leader = assignment.leader.is_some_and(|leader| leader.node != node);
+            assert!(has_other_leader, "a replica retires only while another one leads");
             let isr = assignment.isr.iter().filter(|member| member.node != node).copied().collect();
             set_isr(assignment, isr);
             assignment.eligible.retain(|member| member.node != node);

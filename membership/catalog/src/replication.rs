@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version};
+use warren_types::{Assignment, Boot, Epoch, Member, NodeId, Process, QueueId, Version, mutate};
 
 use super::bypass::Bypass;
 use super::outcome::{Change, Outcome};
@@ -18,7 +17,11 @@ use super::{synchronization, unclean};
 pub(super) type Electable = BTreeMap<NodeId, Process>;
 
 /// The epoch and version that a command expects the queue to have (§4.3).
-pub(super) type Compared = (Epoch, Version);
+#[derive(Clone, Copy)]
+pub(super) struct Compared {
+    pub(super) epoch: Epoch,
+    pub(super) version: Version,
+}
 
 /// Replaces the in-sync set and updates the eligible set to match (§1). Below `min-in-sync` nothing
 /// is committed, so members that leave then can still lead safely. At or above it, the eligible set
@@ -58,7 +61,8 @@ impl State {
         change: impl FnOnce(&mut Queue, &mut Assignment),
     ) {
         let has_notes = self.supports(Capability::Notes);
-        let drops_lost = self.supports(Capability::LostWitnesses) && !mutation::on(Mutation::KeepLostWitness);
+        let drops_lost = self.supports(Capability::LostWitnesses);
+        mutate!(KeepLostWitness: let drops_lost = false);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let before = IndexedFields::from(&**queue);
         let current = queue.assignment.epoch;
@@ -81,8 +85,11 @@ impl State {
         // entries: its damage report ends when it discards the rest, and its log is then shorter than it was.
         let lost = assignment.damaged.iter().filter(|(_, damage)| damage.lost && drops_lost);
         queue.witnesses.retain(|_, members| {
-            members.retain(|member| assignment.keeps(*member) || mutation::on(Mutation::KeepDroppedWitness));
-            members.retain(|member| lost.clone().all(|(process, _)| process.member() != *member));
+            members.retain(|member| {
+                let keeps_copy = assignment.keeps(*member);
+                mutate!(KeepDroppedWitness: let keeps_copy = true);
+                keeps_copy && lost.clone().all(|(process, _)| process.member() != *member)
+            });
             !members.is_empty()
         });
         if has_notes && (queue.assignment.is_short() || assignment.unclean != queue.assignment.unclean) {
@@ -102,19 +109,21 @@ impl State {
     /// Returns the queue if its epoch and version are still the expected ones.
     pub(super) fn compared(&self, id: QueueId, compared: Compared) -> Result<&Queue, Refusal> {
         let queue = self.queue(id).ok_or_else(|| Refusal::Stale(format!("queue {id} is gone")))?;
-        let now = (queue.assignment.epoch, queue.assignment.version);
-        if now == compared {
+        let Compared { epoch, version } = compared;
+        let now = &queue.assignment;
+        if now.epoch == epoch && now.version == version {
             return Ok(queue);
         }
-        let (epoch, version) = compared;
-        Err(Refusal::Stale(format!("queue {id} is at epoch {} version {}, not {epoch} and {version}", now.0, now.1)))
+        let why = format!("queue {id} is at epoch {} version {}, not {epoch} and {version}", now.epoch, now.version);
+        Err(Refusal::Stale(why))
     }
 
     pub(super) fn change_isr(
         &mut self,
         id: QueueId,
         compared: Compared,
-        (isr, trailing): (&BTreeSet<Member>, &BTreeSet<Member>),
+        isr: &BTreeSet<Member>,
+        trailing: &BTreeSet<Member>,
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         let queue = self.compared(id, compared)?;
@@ -131,6 +140,8 @@ impl State {
         // A refused change also raises the version, so that the proposal is resolved (§4.3).
         self.amend(id, changes, |_, assignment| {
             if !refused {
+                let has_leader = assignment.leader.is_some_and(|leader| isr.contains(&leader.member()));
+                assert!(has_leader, "a new in-sync set includes the leader");
                 set_isr(assignment, isr.clone());
                 assignment.trailing.clone_from(trailing);
                 set_min_in_sync(assignment, planned);
@@ -224,6 +235,7 @@ impl State {
         self.amend(id, changes, |_, assignment| {
             let mut isr = assignment.isr.clone();
             isr.remove(&gone);
+            assert!(!isr.is_empty(), "the last in-sync member is never removed");
             set_isr(assignment, isr);
         });
     }
@@ -257,6 +269,11 @@ impl State {
         let chosen = primary.or_else(|| candidate(&old.isr)).or_else(|| candidate(&old.eligible));
         if chosen.is_none() && old.leader.is_none() {
             return None;
+        }
+        if let Some(leader) = &chosen {
+            let is_complete = old.isr.contains(&leader.member()) || old.eligible.contains(&leader.member());
+            assert!(is_complete, "a clean election chooses an in-sync or eligible replica");
+            assert!(old.is_sound(leader), "a clean election never chooses a damaged replica");
         }
         let (predecessor, predecessor_released) = self.fence(old, chosen, released);
         self.amend(id, changes, |_, assignment| {

@@ -4,8 +4,7 @@
 //! delete the moved replica. Every state that an earlier process acted on precedes this process's registration, so the
 //! node ignores all states before that.
 
-use warren_types::Process;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Process, mutate};
 
 use crate::{Change, State};
 
@@ -36,7 +35,8 @@ impl Registration {
             return Some(changes.map_or(Update::Reset, Update::Changes));
         }
         let node = state.node(self.process.node);
-        let is_registered = node.is_some_and(|node| (node.process, node.nonce) == (self.process, self.nonce));
-        (is_registered || mutation::on(Mutation::ActOnReplay)).then_some(Update::Reset)
+        let is_registered = node.is_some_and(|node| node.process == self.process && node.nonce == self.nonce);
+        mutate!(ActOnReplay: let is_registered = true);
+        is_registered.then_some(Update::Reset)
     }
 }

@@ -305,6 +305,9 @@ impl State {
                 continue;
             };
             let bounded = old.trailing.contains(&leader.member());
+            assert!(old.leader.is_none(), "an unclean election never replaces a leader");
+            assert!(!is_complete(&leader), "a complete replica is elected cleanly");
+            assert!(bounded || last_resort, "a replica whose lag is unbounded leads only as a last resort");
             let former = old.predecessor.map(|process| process.node);
             let (predecessor, predecessor_released) = self.fence(old, Some(leader), false);
             self.unclean += 1;

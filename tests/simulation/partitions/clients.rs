@@ -270,7 +270,8 @@ impl crate::cluster::Clients for Clients {
             ToChannel::Deliver { consumer, .. } if consumer < client.first_number => {}
             ToChannel::Deliver { queue, offset, .. } => return vec![(queue, Local::GiveBack(vec![offset]))],
             ToChannel::Got { get, queue, found, .. } => {
-                if let (Some(_), Some((offset, _, message, _))) = (client.request.take_if(|own| *own == get), found) {
+                let was_awaited = client.request.take_if(|own| *own == get).is_some();
+                if was_awaited && let Some((offset, _, message, _)) = found {
                     self.receive(
                         index,
                         UnackedDelivery { message: id_of(&message), partition: queue, offset, consumer: None },
