@@ -96,7 +96,14 @@ impl<'a> BatchBuilder<'a> {
             Write::Append { first, entries } => {
                 (first.0..).zip(entries).for_each(|(index, entry)| self.put_entry(queue, index, entry));
             }
-            Write::Truncate { .. } => self.drop_tail(queue, Extent { first: after.next, ..before }),
+            Write::Truncate { from, .. } => {
+                let tail = Extent { first: after.next, ..before };
+                assert!(
+                    tail.first == tail.next || tail.first >= from.0,
+                    "a truncation keeps the entries before its index"
+                );
+                self.drop_tail(queue, tail);
+            }
             Write::Install { checkpoint, .. } => {
                 self.drop_tail(queue, before);
                 self.batch.put_cf(self.meta, meta_key(queue, CHECKPOINT), checkpoint);
@@ -121,8 +128,13 @@ impl<'a> BatchBuilder<'a> {
                     false => self.put_merged(queue, row),
                 }
             }
-            Write::Checkpoint { checkpoint, .. } => {
-                self.drop_entries(queue, before.first..after.first.min(before.next), before);
+            Write::Checkpoint { checkpoint, release } => {
+                let dropped = before.first..after.first.min(before.next);
+                assert!(
+                    dropped.is_empty() || dropped.end - 1 <= release.0,
+                    "a checkpoint deletes only released entries"
+                );
+                self.drop_entries(queue, dropped, before);
                 self.batch.put_cf(self.meta, meta_key(queue, CHECKPOINT), checkpoint);
             }
         }
@@ -155,14 +167,12 @@ impl<'a> BatchBuilder<'a> {
         let fingerprint = self.is_format_4.then(|| fingerprint(queue, Index(index), entry));
         let location = Location { fingerprint, ..location };
         self.batch.put_cf(self.log, location_key(queue, index), location.encode(&mut [0; _]));
-        segments.usage.lock().add((queue, index), location, self.meta, &mut self.batch);
+        segments.usage.lock().add(queue, index, location, self.meta, &mut self.batch);
     }
 
     fn replace_entry(&mut self, queue: QueueId, index: Index, entry: &'a Bytes) -> Result<(), StoreError> {
         match self.logs.location(queue, index) {
-            Ok(Some(old)) => {
-                self.logs.segments.usage.lock().subtract((queue, index.0), old, self.meta, &mut self.batch)
-            }
+            Ok(Some(old)) => self.logs.segments.usage.lock().subtract(queue, index.0, old, self.meta, &mut self.batch),
             Err(error) if is_shortage(&error) => return Err(error),
             // The repair of an unreadable location must succeed. The usage of its segment is only an estimate.
             Ok(None) | Err(_) => {}
@@ -181,6 +191,7 @@ impl<'a> BatchBuilder<'a> {
     /// Replaces entries of the log by a merged one. An earlier merged entry is dropped or overwritten only if the new one
     /// has all its indexes, because nothing else may stand for them.
     fn merge_in_place(&mut self, queue: QueueId, row: MergedRow<'_>, extent: Extent) -> Result<(), StoreError> {
+        assert!(row.last.0 < extent.next, "a merge in place ends within the log");
         let view = View::new(&self.logs.db);
         let mut earlier = match view.merged_ending_in(queue, row.first..=row.last) {
             Err(error) if is_shortage(&error) => return Err(error),
@@ -216,7 +227,7 @@ impl<'a> BatchBuilder<'a> {
             match stored {
                 Stored::Merged(_) => {}
                 Stored::At(location) => {
-                    self.logs.segments.usage.lock().subtract((queue, index.0), location, self.meta, &mut self.batch);
+                    self.logs.segments.usage.lock().subtract(queue, index.0, location, self.meta, &mut self.batch);
                     replaced.push(index.0);
                 }
                 Stored::Inline(_) | Stored::Missing | Stored::Unreadable(_) => replaced.push(index.0),

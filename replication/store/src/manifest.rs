@@ -52,7 +52,8 @@ pub(crate) fn verify(database: &Path) -> Result<(), StoreError> {
     let Ok(mut manifest) = Reading::of_current(database) else { return Ok(()) };
     let length =
         fields.strip_prefix(&format!("{} ", manifest.name)).and_then(|rest| rest.split(' ').next()?.parse().ok());
-    let (Some(length), path) = (length, database.join(&manifest.name)) else { return Ok(()) };
+    let Some(length) = length else { return Ok(()) };
+    let path = database.join(&manifest.name);
     manifest.read_to(length).map_err(StoreError::file(&path))?;
     if manifest.fields() == fields {
         return Ok(());

@@ -155,7 +155,7 @@ impl Logs {
             if std::mem::take(&mut writer.is_unsynced) {
                 self.sync()?;
             }
-            active.commit(&self.db, (&framed, batch), writer.unframed, self.segments.has_readers(), is_format_4)?;
+            active.commit(&self.db, &framed, batch, writer.unframed, self.segments.has_readers(), is_format_4)?;
             self.has_unsynced_frames.store(true, Relaxed);
         } else {
             // Read this before the write. Concurrent writers can only give the batch higher numbers.

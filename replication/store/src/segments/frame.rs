@@ -118,7 +118,8 @@ impl Active {
     pub(crate) fn commit(
         &mut self,
         db: &DB,
-        (entries, mut batch): (&[&Bytes], WriteBatch),
+        entries: &[&Bytes],
+        mut batch: WriteBatch,
         required: u64,
         cache: bool,
         is_format_4: bool,

@@ -148,14 +148,21 @@ impl Segments {
 
     /// Opens a spare segment, or creates one.
     pub(crate) fn allocate(&self) -> Result<SegmentFile, StoreError> {
-        let spare = self.files.lock().spare.pop_back();
-        let Some((segment, _)) = spare else {
+        let Some(segment) = self.take_spare() else {
             if self.is_disk_low.load(Relaxed) {
                 return Err(StoreError::file(&self.directory)(std::io::ErrorKind::StorageFull.into()));
             }
             return self.create(self.size);
         };
         SegmentFile::reuse(&self.directory, segment).inspect_err(|_| self.discard(segment))
+    }
+
+    /// Takes the newest spare segment, which the caller may overwrite.
+    fn take_spare(&self) -> Option<SegmentId> {
+        let mut files = self.files.lock();
+        let (segment, _) = files.spare.pop_back()?;
+        assert!(!files.sealed.contains_key(&segment), "a sealed segment is never overwritten");
+        Some(segment)
     }
 
     fn has_spare(&self) -> bool {
@@ -219,7 +226,8 @@ impl Segments {
     /// Takes sealed segments out of use. The removal of their entries must be on disk.
     fn retire(&self, segments: &[SegmentId]) {
         let mut files = self.files.lock();
-        let sized = segments.iter().filter_map(|segment| files.sealed.remove_entry(segment)).collect();
+        let sized: Vec<_> = segments.iter().filter_map(|segment| files.sealed.remove_entry(segment)).collect();
+        assert_eq!(sized.len(), segments.len(), "only sealed segments are retired");
         let pin = std::mem::take(&mut files.pin);
         files.retired.push_back((pin, sized));
     }
@@ -231,6 +239,7 @@ impl Segments {
         let mut unwanted = Vec::new();
         while let Some((_, segments)) = files.retired.pop_front_if(|(pin, _)| Arc::strong_count(pin) == 1) {
             for (segment, size) in segments {
+                assert!(!files.sealed.contains_key(&segment), "a sealed segment is never recycled or deleted");
                 if files.spare.len() < MAX_SPARE && (self.size..2 * self.size).contains(&size) {
                     files.spare.push_back((segment, Instant::now()));
                 } else {

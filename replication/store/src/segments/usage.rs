@@ -79,13 +79,7 @@ impl Usage {
     }
 
     /// Records that an entry is stored at this location.
-    pub(crate) fn add(
-        &mut self,
-        (queue, index): (QueueId, u64),
-        at: Location,
-        meta: &ColumnFamily,
-        to: &mut WriteBatch,
-    ) {
+    pub(crate) fn add(&mut self, queue: QueueId, index: u64, at: Location, meta: &ColumnFamily, to: &mut WriteBatch) {
         let own = (at.segment, queue, index);
         let key = self.before(own).filter(|(_, run)| index <= run.last + MAX_GAP).map_or(own, |(key, _)| key);
         let run = self.runs.entry(key).or_insert(Run { last: index, bytes: 0 });
@@ -96,7 +90,8 @@ impl Usage {
     /// Records that the entry at this location was replaced.
     pub(crate) fn subtract(
         &mut self,
-        (queue, index): (QueueId, u64),
+        queue: QueueId,
+        index: u64,
         at: Location,
         meta: &ColumnFamily,
         to: &mut WriteBatch,
