@@ -198,7 +198,8 @@ fn text(value: Value) -> Option<Bytes> {
         Value::F64(number) => number.to_string(),
         Value::Timestamp(seconds) => seconds.to_string(),
         Value::Decimal { scale, value } => {
-            let (scale, mut digits) = (usize::from(scale), format!("{value:0>width$}", width = usize::from(scale) + 1));
+            let scale = usize::from(scale);
+            let mut digits = format!("{value:0>width$}", width = scale + 1);
             if scale > 0 {
                 digits.insert(digits.len() - scale, '.');
             }

@@ -103,8 +103,8 @@ impl FakeBroker {
         });
         broker.agree(Command::PutVhost { name: "/".to_owned() });
         for name in ["guest", "poor"] {
-            let (name, password_hash) = (name.to_owned(), hash(name));
-            broker.agree(Command::PutUser { name, password_hash, tags: Default::default() });
+            let password_hash = hash(name);
+            broker.agree(Command::PutUser { name: name.to_owned(), password_hash, tags: Default::default() });
         }
         let permissions = Permissions::all();
         broker.agree(Command::SetPermissions { user: "guest".to_owned(), vhost: "/".to_owned(), permissions });

@@ -138,7 +138,9 @@ fn decrypt_blowfish_cfb(key: &[u8], iv: &[u8], data: &mut [u8]) -> Option<()> {
     for chunk in data.chunks_mut(iv.len()) {
         blowfish::cipher::BlockCipherEncrypt::encrypt_block(&cipher, &mut feedback);
         for (byte, stream) in chunk.iter_mut().zip(feedback.iter_mut()) {
-            (*byte, *stream) = (*byte ^ *stream, *byte);
+            let ciphertext = *byte;
+            *byte ^= *stream;
+            *stream = ciphertext;
         }
     }
     Some(())

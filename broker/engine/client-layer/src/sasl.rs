@@ -36,7 +36,7 @@ pub fn credentials(mechanism: &str, response: &[u8], certificate_user: Option<&s
 /// RFC 4616: the authorization identity (ignored), the user and the password, separated by NUL bytes.
 fn plain(response: &[u8]) -> Option<Credentials> {
     let mut parts = response.splitn(3, |&byte| byte == 0);
-    let _ = parts.next()?;
+    let _authorization_identity = parts.next()?;
     let user = parts.next()?;
     let password = parts.next()?;
     let proof = Proof::Password(Bytes::copy_from_slice(password));

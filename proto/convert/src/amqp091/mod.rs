@@ -50,7 +50,8 @@ fn translate(message: &mut Message) {
     let mut added: Vec<(&'static str, Bytes)> = Vec::new();
     let own = warren_amqp::Properties::parse(&message.properties).ok().filter(|_| envelope.format == Format::AMQP_091);
     let mut builder = own.map(|own| own.to_builder()).unwrap_or_else(|| {
-        let (id, long_id) = (envelope.id.clone(), envelope.id.filter(|id| id.len() > SHORT));
+        let id = envelope.id.clone();
+        let long_id = envelope.id.filter(|id| id.len() > SHORT);
         added.extend(envelope.group.map(|group| (GROUP_HEADER, group)));
         added.extend(envelope.annotations.filter_value.map(|value| (envelope::FILTER_VALUE, value)));
         added.extend(long_id.map(|id| ("x-message-id", id)));

@@ -77,8 +77,9 @@ impl Roles {
     /// The two backends, with `None` for the cache. As in RabbitMQ, a missing role gets the other's backend.
     fn backends(&self, t: &mut Translation<'_>) -> Option<[Option<Backend>; 2]> {
         let [authn, authz] = self.0.each_ref().map(Option::as_ref);
-        let ((authn_entry, authn), (authz_entry, authz)) = (authn.or(authz)?, authz.or(authn)?);
-        Some([backend(t, authn_entry, authn)?, backend(t, authz_entry, authz)?])
+        let (authn_entry, authn_name) = authn.or(authz)?;
+        let (authz_entry, authz_name) = authz.or(authn)?;
+        Some([backend(t, authn_entry, authn_name)?, backend(t, authz_entry, authz_name)?])
     }
 }
 

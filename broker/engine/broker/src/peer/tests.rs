@@ -194,7 +194,7 @@ async fn messages_arrive_in_order_both_ways() {
 async fn a_very_large_message_is_overtaken_only_by_other_queues() {
     let (a, b) = pair().await;
     let (_, to_b) = a.up().await;
-    let _ = b.up().await;
+    b.up().await;
     let other = |index| (QueueId(2), durable(index).1);
     let sent = [large(1, TURN_BYTES + 1), durable(1), other(2), large(2, TURN_BYTES + 1), durable(3)];
     to_b.send(sent.to_vec());

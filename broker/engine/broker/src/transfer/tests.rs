@@ -177,7 +177,7 @@ fn another_mover_gives_a_repeated_transfer_the_same_origin() {
     let origins = |floor| {
         let mut world = World::new();
         let source = world.queue("source");
-        let _ = world.queue("target");
+        world.queue("target");
         let transfers = [7, 8].map(|offset| Transfer { floor, ..dead(offset, Reason::Rejected) });
         world.moves(source, Some(to("", Some("target"))), transfers.into());
         let published = world.take().0.into_iter();

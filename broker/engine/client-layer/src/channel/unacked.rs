@@ -188,7 +188,8 @@ impl Unacked {
         let mut all = FxHashMap::<u64, Holdings>::default();
         let now = Stamp::now();
         for (_, delivery) in self.iter().filter(|(_, delivery)| !delivery.is_requeued) {
-            let (Some(consumer), age) = (delivery.consumer, now.since(delivery.at)) else { continue };
+            let Some(consumer) = delivery.consumer else { continue };
+            let age = now.since(delivery.at);
             let stalled = self.settled_at.map_or(age, |at| now.since(at).min(age));
             let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age, stalled });
             holdings.count = holdings.count + 1;

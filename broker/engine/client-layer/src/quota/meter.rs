@@ -85,7 +85,8 @@ impl Meter {
         let elapsed = (now - std::mem::replace(&mut self.updated_at, now)).as_secs_f64();
         self.recent.rotate_right(1);
         self.recent[0] = 0;
-        let (limits, before) = (limits(quota), limits(self.report.quota));
+        let before = limits(self.report.quota);
+        let limits = limits(quota);
         let mut here = QuotaUse { stored, ..QuotaUse::default() };
         for (nth, rate) in self.rates.iter_mut().enumerate() {
             rate.pay_until(now);

@@ -116,11 +116,17 @@ impl Among {
         };
         let moves = catalog::rebalance(&catalog, &live).into_iter().filter_map(|step| {
             let queue = catalog.queue(step.queue).filter(|queue| is_selected(queue))?;
-            let (queue, vhost) = (queue.name.clone(), queue.vhost.clone());
-            let from = node_name(&catalog, step.from);
-            let to = node_name(&catalog, step.to);
-            let partition = catalog.partition_number(step.queue);
-            Some((step, MoveRow { queue, vhost, partition, from, to, add: Vec::new(), drop: Vec::new(), bytes: None }))
+            let row = MoveRow {
+                queue: queue.name.clone(),
+                vhost: queue.vhost.clone(),
+                partition: catalog.partition_number(step.queue),
+                from: node_name(&catalog, step.from),
+                to: node_name(&catalog, step.to),
+                add: Vec::new(),
+                drop: Vec::new(),
+                bytes: None,
+            };
+            Some((step, row))
         });
         Ok(LeaderPlan { moves: moves.collect(), homes: catalog.homes_command(catalog.superseded_returns(is_selected)) })
     }

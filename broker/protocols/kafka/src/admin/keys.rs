@@ -78,14 +78,12 @@ pub(super) struct Key {
 }
 
 const fn applied(name: &'static str, default: &'static str, kind: Kind, explanation: &'static str) -> Key {
-    let synonym = None;
-    let argument = None;
     Key {
         name,
         default,
         kind,
-        synonym,
-        argument,
+        synonym: None,
+        argument: None,
         is_listed: true,
         needs_format_4: false,
         has_effect: true,

@@ -165,12 +165,19 @@ impl Session {
                 ..SubscriptionReport::default()
             };
             let mut chunks = Chunks::new(fetch.filter.clone());
-            let changes = Vec::new();
             chunks.start_at(fetch.from);
-            let committed = 0;
-            let is_lost = false;
-            let update = None;
-            Ok(Subscription { stream, subscriber, fetch, source, chunks, committed, changes, is_lost, update, report })
+            Ok(Subscription {
+                stream,
+                subscriber,
+                fetch,
+                source,
+                chunks,
+                committed: 0,
+                changes: Vec::new(),
+                is_lost: false,
+                update: None,
+                report,
+            })
         };
         self.wait(subscribed, move |session, subscribed| match subscribed {
             Ok(subscription) => {
