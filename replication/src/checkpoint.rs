@@ -3,11 +3,10 @@
 //! last offloaded entry (§7.3).
 
 use bytes::{BufMut, Bytes, BytesMut};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Epoch, Index, Offset, Position, QueueId};
+use warren_types::{Epoch, Index, Offset, Position, QueueId, mutate};
 
 use crate::codec::{Malformed, Reader, Writer};
-use crate::log::{Completion, Log, Offload, position_in};
+use crate::log::{CheckpointedLog, Completion, Log, Offload, position_in};
 use crate::marks::Marks;
 use crate::notes::Notes;
 use crate::queue_state::QueueState;
@@ -64,9 +63,10 @@ fn encode_with(queue: QueueId, log: &Log, queue_state: &QueueState, completion: 
     out.put_u64_le(queue.0);
     out.put_position(log.base());
     out.put_varint(log.base_offset().0);
-    let forgotten = if mutation::on(Mutation::CutHistory) { known.saturating_sub(1) } else { 0 };
-    out.put_varint((known - forgotten) as u64);
-    for position in log.history().iter().take(known).skip(forgotten) {
+    let history = &log.history()[..known];
+    mutate!(CutHistory: let history = &history[known.saturating_sub(1)..]);
+    out.put_varint(history.len() as u64);
+    for position in history {
         out.put_position(*position);
     }
     let unclean = log.unclean().partition_point(|start| start.index <= index);
@@ -209,9 +209,18 @@ impl Checkpoint {
 
     /// Returns the log, which ends at the checkpoint's index, and the queue state.
     pub(crate) fn open(self) -> (Log, QueueState) {
-        let epochs = (self.history, self.unclean, self.completion);
-        let end = (self.queue_state.applied(), self.queue_state.next_offset(), self.queue_state.time());
-        let mut log = Log::from_checkpoint(self.base, self.base_offset, epochs, self.marks, end, self.bytes);
+        let mut log = Log::from_checkpoint(CheckpointedLog {
+            base: self.base,
+            base_offset: self.base_offset,
+            last: self.queue_state.applied(),
+            next_offset: self.queue_state.next_offset(),
+            time: self.queue_state.time(),
+            bytes: self.bytes,
+            history: self.history,
+            unclean: self.unclean,
+            completion: self.completion,
+            marks: self.marks,
+        });
         log.offload = self.offload;
         log.merged_limit = self.merged_limit;
         (log, self.queue_state)

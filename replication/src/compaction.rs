@@ -19,14 +19,14 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Moment, Offset};
+use warren_types::{Index, Moment, Offset, mutate};
 
 use crate::log::Log;
 use crate::merging::{EmptyRun, Examined};
+use crate::mutated;
 use crate::queue_state::QueueState;
 use crate::ranges::RangeSet;
-use crate::record::{self, Record};
+use crate::record;
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
 
@@ -288,8 +288,10 @@ impl ReplicaState {
         if entries.is_empty() && first > self.log.local_base() {
             return;
         }
-        let mutated = self.mutated_live_set(&pass);
-        let live = mutated.as_ref().unwrap_or(&pass.live);
+        assert!(self.disk.is_persisted(pass.checkpoint), "compaction starts only after its checkpoint is durable");
+        let live = &pass.live;
+        mutate!(CompactAboveCheckpoint: let live = self.queue_state.live());
+        mutate!(CompactUncommitted: let live = &mutated::without_uncommitted_settles(live, &self.log));
         let mut examined = Vec::new();
         for stored in entries {
             if pass.next > pass.last {
@@ -324,22 +326,5 @@ impl ReplicaState {
         let messages = scanned.messages + messages;
         let bytes = scanned.bytes + pass.left;
         self.compaction.scanned = Scanned { end: pass.last, until: pass.until, messages, bytes };
-    }
-
-    /// The live set that a mutation uses instead of the checkpoint's.
-    fn mutated_live_set(&self, pass: &Pass) -> Option<RangeSet> {
-        if mutation::on(Mutation::CompactAboveCheckpoint) {
-            return Some(self.queue_state.live().clone());
-        }
-        if !mutation::on(Mutation::CompactUncommitted) {
-            return None;
-        }
-        let mut live = pass.live.clone();
-        for record in self.log.all_pending().flat_map(|pending| &pending.entry.records) {
-            if let Record::Settle { ranges, .. } = record {
-                ranges.iter().for_each(|(first, last)| live.remove(*first..last.saturating_add(1)));
-            }
-        }
-        Some(live)
     }
 }

@@ -5,8 +5,7 @@
 //! therefore requires evidence before it truncates.
 
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Position};
+use warren_types::{Index, Position, mutate};
 
 use crate::replica_state::ReplicaState;
 
@@ -46,7 +45,8 @@ impl ReplicaState {
     /// Whether this log lacks a mirror's committed entry that no unclean election has dropped.
     pub(crate) fn lacks(&self, committed: Position) -> bool {
         let is_required = self.assignment.as_ref().is_some_and(|assignment| committed.epoch >= assignment.unclean);
-        is_required && !self.log.holds(committed) && !mutation::on(Mutation::TrustShortLeader)
+        mutate!(TrustShortLeader: return false);
+        is_required && !self.log.holds(committed)
     }
 
     /// Resolves a conflict from `theirs.index` on, where the leader's log has a different entry.
@@ -62,7 +62,9 @@ impl ReplicaState {
         // The later epoch has committed nothing if a member never received its first entry, but the earlier epoch may
         // have.
         let is_in_doubt = !is_proven && ours.epoch < theirs.epoch;
-        if !(is_committed || is_in_doubt) || mutation::on(Mutation::TrustShortLeader) {
+        let may_be_committed = is_committed || is_in_doubt;
+        mutate!(TrustShortLeader: let may_be_committed = false);
+        if !may_be_committed {
             return Resolution::Yield;
         }
         let Some(assignment) = self.assignment.as_ref().filter(|assignment| assignment.epoch == self.known) else {

@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_message::Part;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Damage, Index, Moment, NodeId, Position, Version};
+use warren_types::{Assignment, Damage, Index, Moment, NodeId, Position, Version, mutate};
 
 use crate::checkpoint;
 use crate::compaction::Compaction;
@@ -102,7 +101,8 @@ impl ReplicaState {
     /// The damage to report for this replica (§5.4 †). A damaged replica does not lead, and reports no entry as durable
     /// from the damaged one on.
     pub(crate) fn damage(&self) -> Option<Damage> {
-        let damage = self.damaged.current().filter(|_| !mutation::on(Mutation::VouchForDamaged))?;
+        mutate!(VouchForDamaged: return None);
+        let damage = self.damaged.current()?;
         // An incomplete replica that has also lost entries cannot lead at all (§5.2).
         let entry = if damage.unsynced && !self.log.is_complete() { Index(0) } else { damage.entry };
         Some(Damage { entry, ..damage })
@@ -277,7 +277,8 @@ impl ReplicaState {
             let is_current = self.leader_version <= assignment.version && assignment.version <= version;
             known && is_current && !assignment.counts(&self.me.member())
         });
-        if !may_discard && !mutation::on(Mutation::MakeRoomInSync) {
+        mutate!(MakeRoomInSync: let may_discard = true);
+        if !may_discard {
             return false;
         }
         let write = if from > Index(0) {

@@ -15,6 +15,13 @@ use crate::notes::Note;
 use crate::record::{Record, push_run, push_runs};
 use crate::settings::Settings;
 
+/// Consecutive sequence numbers, from `first` to `last` inclusive.
+#[derive(Clone, Copy)]
+pub(crate) struct SequenceRun {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
 /// Records and messages of the next entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct EntryBuilder {
@@ -97,7 +104,7 @@ impl EntryBuilder {
     }
 
     #[inline]
-    pub(crate) fn publish(&mut self, session: Session, floor: u64, run: (u64, u64), message: Message) {
+    pub(crate) fn publish(&mut self, session: Session, floor: u64, run: SequenceRun, message: Message) {
         self.offsets += message.span();
         self.bytes += message.weight() + 16;
         self.messages.push(message);
@@ -109,23 +116,25 @@ impl EntryBuilder {
         self.offsets += block.messages();
         self.bytes += block.as_bytes().len();
         self.blocks.push(block);
-        runs.iter().for_each(|run| self.record_publish(session, floor, *run));
+        for &(first, last) in runs {
+            self.record_publish(session, floor, SequenceRun { first, last });
+        }
     }
 
     #[inline]
-    fn record_publish(&mut self, session: Session, floor: u64, run: (u64, u64)) {
+    fn record_publish(&mut self, session: Session, floor: u64, run: SequenceRun) {
         if let Some(Record::Publish { session: last, floor: known, runs }) = self.records.last_mut()
             && *last == session
         {
             *known = floor.max(*known);
-            push_runs(runs, run);
+            push_runs(runs, run.first, run.last);
             return;
         }
-        self.records.push(Record::Publish { session, floor, runs: vec![run] });
+        self.records.push(Record::Publish { session, floor, runs: vec![(run.first, run.last)] });
     }
 
     /// Adds a refused publish, with its message if that is kept.
-    pub(crate) fn refuse(&mut self, session: Session, floor: u64, run: (u64, u64), message: Option<Message>) {
+    pub(crate) fn refuse(&mut self, session: Session, floor: u64, run: SequenceRun, message: Option<Message>) {
         self.bytes += 16;
         let keep = message.is_some();
         if let Some(message) = message {
@@ -138,35 +147,35 @@ impl EntryBuilder {
             && *kept == keep
         {
             *known = floor.max(*known);
-            push_runs(runs, run);
+            push_runs(runs, run.first, run.last);
             return;
         }
-        self.records.push(Record::Refuse { session, floor, runs: vec![run], kept: keep });
+        self.records.push(Record::Refuse { session, floor, runs: vec![(run.first, run.last)], kept: keep });
     }
 
-    pub(crate) fn duplicate(&mut self, session: Session, floor: u64, run: (u64, u64), offset: Option<Offset>) {
+    pub(crate) fn duplicate(&mut self, session: Session, floor: u64, run: SequenceRun, offset: Option<Offset>) {
         self.bytes += 16;
         if let Some(Record::Duplicate { offset: None, session: last, floor: known, runs }) = self.records.last_mut()
             && offset.is_none()
             && *last == session
         {
             *known = floor.max(*known);
-            push_runs(runs, run);
+            push_runs(runs, run.first, run.last);
             return;
         }
-        self.records.push(Record::Duplicate { offset, session, floor, runs: vec![run] });
+        self.records.push(Record::Duplicate { offset, session, floor, runs: vec![(run.first, run.last)] });
     }
 
-    pub(crate) fn arrived(&mut self, queue: RemoteQueue, floor: u64, run: (u64, u64)) {
+    pub(crate) fn arrived(&mut self, queue: RemoteQueue, floor: u64, run: SequenceRun) {
         self.bytes += 16;
         if let Some(Record::Arrived { queue: last, floor: known, runs }) = self.records.last_mut()
             && *last == queue
         {
             *known = floor.max(*known);
-            push_runs(runs, run);
+            push_runs(runs, run.first, run.last);
             return;
         }
-        self.records.push(Record::Arrived { queue, floor, runs: vec![run] });
+        self.records.push(Record::Arrived { queue, floor, runs: vec![(run.first, run.last)] });
     }
 
     pub(crate) fn keys(&mut self, keys: Vec<(Key, u64)>, max_keys: u32) {

@@ -1,7 +1,6 @@
 //! Invariants of a replica, which hold between any two steps.
 
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Offset};
+use warren_types::{Index, Offset, mutate};
 
 use crate::log::{Log, Pending};
 use crate::queue_state::QueueState;
@@ -32,7 +31,8 @@ impl Replica {
         let applied = queue.applied().index;
         let last = log.last().index;
         let archived = queue.archive().map_or(Index(0), |archive| archive.end);
-        let is_archived = log.offload.through <= archived.min(applied) || mutation::on(Mutation::OffloadUncommitted);
+        let is_archived = log.offload.through <= archived.min(applied);
+        mutate!(OffloadUncommitted: let is_archived = true);
         self.first_violation([
             (base <= applied && applied <= last, "the applied index is between the log's base and its end"),
             (is_archived, "only archived and applied entries are offloaded"),
@@ -70,7 +70,8 @@ impl Log {
         let ends_at = self.all_pending().last().is_none_or(|pending| pending.entry.position == self.last());
         let ascending = self.history().windows(2).all(|two| two[0].epoch < two[1].epoch && two[0].index < two[1].index);
         let known = self.unclean().iter().all(|start| self.history().contains(start));
-        let applies_merged = self.ahead_of_state().any(Entry::is_merged) && !mutation::on(Mutation::ApplyMerged);
+        let applies_merged = self.ahead_of_state().any(Entry::is_merged);
+        mutate!(ApplyMerged: let applies_merged = false);
         [
             (!applies_merged, "the queue state includes every merged entry"),
             (dense, "unapplied entries have no gaps"),

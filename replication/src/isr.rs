@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Index, Member, Moment, Process};
+use warren_types::{Assignment, Index, Member, Moment, Process, mutate};
 
 use crate::settings::Settings;
 use crate::step::Action;
@@ -55,20 +54,20 @@ impl InSync {
     /// The members whose durable index limits the commit index: the *maximal* in-sync set (§4.3)
     /// and the mirror that is joining.
     pub(crate) fn maximal<'a>(&'a self, assignment: &'a Assignment) -> impl Iterator<Item = Member> + 'a {
+        let applied = &assignment.isr;
         let proposed = self.proposal.as_ref().map(|proposal| &proposal.wanted.isr);
-        let shrunk = proposed.filter(|_| mutation::on(Mutation::ShrinkAtOnce));
-        let added = proposed.filter(|_| !mutation::on(Mutation::AddLate));
-        let kept = assignment.isr.iter().filter(move |member| shrunk.is_none_or(|isr| isr.contains(member)));
-        kept.chain(added.into_iter().flatten()).copied().chain(self.joining())
+        mutate!(ShrinkAtOnce: let applied = proposed.unwrap_or(applied));
+        mutate!(AddLate: let proposed = None);
+        applied.iter().chain(proposed.into_iter().flatten()).copied().chain(self.joining())
     }
 
     /// The members that commits may run ahead of by up to `max-lag` (§4.2): the applied trailing
     /// set and the proposed one.
     pub(crate) fn maximal_trailing<'a>(&'a self, assignment: &'a Assignment) -> impl Iterator<Item = Member> + 'a {
+        let applied = &assignment.trailing;
         let proposed = self.proposal.as_ref().map(|proposal| &proposal.wanted.trailing);
-        let shrunk = proposed.filter(|_| mutation::on(Mutation::ShrinkAtOnce));
-        let kept = assignment.trailing.iter().filter(move |member| shrunk.is_none_or(|set| set.contains(member)));
-        kept.chain(proposed.into_iter().flatten()).copied()
+        mutate!(ShrinkAtOnce: let applied = proposed.unwrap_or(applied));
+        applied.iter().chain(proposed.into_iter().flatten()).copied()
     }
 
     /// Adopts a newly applied assignment. A proposal is resolved only by an assignment with a higher (epoch, version)
@@ -135,12 +134,10 @@ impl InSync {
 
     /// Resends the proposal in flight. Neither a timeout nor an error resolves it (§4.3).
     pub(crate) fn on_tick(&mut self, settings: &Settings, now: Moment, out: &mut Vec<Action>) {
-        let asked = |proposal: &Proposed| now.micros_since(proposal.sent) >= settings.proposal_retry;
-        if mutation::on(Mutation::ForgetProposal) && self.proposal.as_ref().is_some_and(asked) {
-            self.proposal = None;
-        }
+        let is_overdue = |sent: Moment| now.micros_since(sent) >= settings.proposal_retry;
+        mutate!(ForgetProposal: self.proposal.take_if(|proposal| is_overdue(proposal.sent)));
         if let Some(proposal) = &mut self.proposal
-            && now.micros_since(proposal.sent) >= settings.proposal_retry
+            && is_overdue(proposal.sent)
         {
             crate::rare::reached("leader-repeats-isr-proposal");
             proposal.sent = now;

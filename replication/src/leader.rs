@@ -12,22 +12,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Epoch, Index, Member, Moment, NodeId, Offset, Position, Process, Version};
+use warren_types::{Assignment, Epoch, Index, Member, Moment, NodeId, Offset, Position, Process, Version, mutate};
 
+use self::publishing::PublishHeader;
 use crate::counters::Counters;
 use crate::entry_builder::{EntryBuilder, Pace};
 use crate::isr::{AppendTimes, InSync};
 use crate::keys::Keys;
 use crate::notes::Note;
 use crate::producers::Producers;
-use crate::progress::{Phase, Progress};
-use crate::record::{self, Entry, Layout, Record};
+use crate::progress::{DivergedReport, Phase, Progress};
+use crate::record::{self, Entry, EntryHeader, Layout, Record};
 use crate::replica::{MirrorState, MirrorStatus};
 use crate::replica_state::ReplicaState;
 use crate::session::SessionTable;
 use crate::settings::TableLimits;
-use crate::step::{Action, Proposal};
+use crate::step::{Action, Proposal, Terms};
 use crate::trail::Trail;
 
 /// The leader of one epoch.
@@ -78,42 +78,34 @@ const MAX_OFFSETS: u64 = 1 << 20;
 /// The leader's disk has stalled, so it must resign (§4.6).
 pub(crate) struct DiskStalled;
 
+/// A mirror's report in a [`crate::message::MirrorMessage::Durable`].
+#[derive(Clone, Copy)]
+pub(crate) struct DurableReport {
+    /// The epoch in which the logs were found to match.
+    pub(crate) epoch: Epoch,
+    /// The highest catalog version that the mirror has received from a leader (§6.6).
+    pub(crate) version: Version,
+    /// The mirror's durable index.
+    pub(crate) index: Index,
+}
+
 impl Leader {
     /// Takes over the queue. The uncommitted tail of the log is committed in the new epoch (§6.4).
     pub(crate) fn begin(state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) -> Self {
-        let mut appended = state.queue_state.sessions().clone();
-        let mut keys = Keys::default();
-        let mut producers = state.queue_state.notes().map(|notes| notes.producers().clone()).unwrap_or_default();
-        if mutation::on(Mutation::ForgetSessions) {
-            appended = SessionTable::default();
-        } else if !mutation::on(Mutation::ForgetTailSessions) {
-            for entry in state.log.ahead_of_state() {
-                for record in &entry.records {
-                    match record {
-                        Record::Publish { session, floor, runs } | Record::Duplicate { session, floor, runs, .. } => {
-                            appended.publish(*session, *floor, runs);
-                        }
-                        Record::Refuse { session, floor, runs, .. } => appended.refuse(*session, *floor, runs),
-                        Record::Keys { keys: taken, .. } => {
-                            taken.iter().for_each(|(key, until)| keys.insert(*key, *until));
-                        }
-                        Record::Arrived { queue, floor, runs } => appended.arrived(*queue, *floor, runs),
-                        Record::EndSession(session) => appended.end(session),
-                        Record::EndOrigin(queue) => appended.end_origin(queue),
-                        Record::Note(Note::Producer { name, state }) => producers.set(name, state.clone()),
-                        _ => {}
-                    }
-                }
-            }
-        }
+        assert!(state.led == state.known, "a replica leads only the highest epoch that it knows");
+        assert!(state.damage().is_none(), "a damaged replica does not lead");
+        assert!(
+            state.assignment.as_ref().is_some_and(|assignment| assignment.isr.contains(&state.me.member())),
+            "only a member of the in-sync set leads"
+        );
         let counters = counting::inherited(state);
         let mut leader = Self {
             takeover: state.log.last().index,
             builder: EntryBuilder::default(),
             pace: Pace::default(),
-            appended,
-            keys,
-            producers,
+            appended: state.queue_state.sessions().clone(),
+            keys: Keys::default(),
+            producers: state.queue_state.notes().map(|notes| notes.producers().clone()).unwrap_or_default(),
             table_limits: state.settings.tables,
             max_timestamp: named::inherited_max_timestamp(state),
             message_time: 0,
@@ -125,23 +117,54 @@ impl Leader {
             trail: Trail::default(),
             next_reservation: state.known.0 << RESERVATION_BITS,
         };
+        leader.inherit_uncommitted(state);
         out.push(Action::Leading);
         leader.adopt_isr(state, now);
         leader.update_mirrors(state, now, out);
         // An earlier unclean leader may have crashed before it marked its start in the log.
         let marked = state.log.last_unclean().epoch;
         let unclean = state.assignment.as_ref().is_some_and(|assignment| assignment.unclean > marked);
-        if unclean && !mutation::on(Mutation::JoinBeforeMark) {
-            // Other logs may be longer than this one. Their replicas are in sync only once they
-            // have the entry that marks the unclean start.
-            leader.takeover = leader.takeover.next();
+        if unclean {
+            leader.prepare_unclean_start(state);
         }
-        if unclean && !mutation::on(Mutation::NoGap) {
-            state.log.skip_gap(state.known);
-        }
-        leader.builder.epoch_start(state.me, unclean && !mutation::on(Mutation::UnmarkedStart));
+        mutate!(UnmarkedStart: let unclean = false);
+        leader.builder.epoch_start(state.me, unclean);
         leader.append(state, now, out);
         leader
+    }
+
+    /// Brings the sessions, keys and producers from the committed state up to the end of the log (§4.8).
+    fn inherit_uncommitted(&mut self, state: &ReplicaState) {
+        mutate!(ForgetSessions: { self.appended = SessionTable::default(); return; });
+        mutate!(ForgetTailSessions: return);
+        for record in state.log.ahead_of_state().flat_map(|entry| &entry.records) {
+            match record {
+                Record::Publish { session, floor, runs } | Record::Duplicate { session, floor, runs, .. } => {
+                    self.appended.publish(*session, *floor, runs);
+                }
+                Record::Refuse { session, floor, runs, .. } => self.appended.refuse(*session, *floor, runs),
+                Record::Keys { keys, .. } => {
+                    for &(key, until) in keys {
+                        self.keys.insert(key, until);
+                    }
+                }
+                Record::Arrived { queue, floor, runs } => self.appended.arrived(*queue, *floor, runs),
+                Record::EndSession(session) => self.appended.end(session),
+                Record::EndOrigin(queue) => self.appended.end_origin(queue),
+                Record::Note(Note::Producer { name, state }) => self.producers.set(name, state.clone()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Allows for other logs that are longer than this one after an unclean election (§6.3). Their replicas are in sync
+    /// only once they have the entry that marks the unclean start, and the offsets of their messages are not reused.
+    fn prepare_unclean_start(&mut self, state: &mut ReplicaState) {
+        let first_entry = self.takeover.next();
+        mutate!(JoinBeforeMark: let first_entry = self.takeover);
+        self.takeover = first_entry;
+        mutate!(NoGap: return);
+        state.log.skip_gap(state.known);
     }
 
     /// Handles a newer assignment within this epoch.
@@ -199,17 +222,15 @@ impl Leader {
 
     pub(crate) fn propose(&mut self, state: &mut ReplicaState, now: Moment, proposal: Proposal, out: &mut Vec<Action>) {
         match proposal {
-            Proposal::Publish { session, floor, prev, messages, terms: Some(terms) } if terms.copies_stream => {
-                self.publish_copies((session, floor, prev), messages, *terms, (state, now), out);
-            }
             Proposal::Publish { session, floor, prev, messages, terms } => {
-                self.publish(
-                    (session, floor, prev),
-                    messages,
-                    terms.map(|terms| *terms).unwrap_or_default(),
-                    state,
-                    out,
-                );
+                let header = PublishHeader { session, floor, prev };
+                match terms {
+                    Some(terms) if terms.copies_stream => {
+                        self.publish_copies(header, messages, *terms, state, now, out)
+                    }
+                    Some(terms) => self.publish(header, messages, *terms, state, out),
+                    None => self.publish(header, messages, Terms::default(), state, out),
+                }
             }
             Proposal::Block(published) => self.publish_block(published, state, out),
             Proposal::Settle { offsets, exit } => {
@@ -287,14 +308,14 @@ impl Leader {
             records.push(Record::Note(Note::Counters(Box::new(self.counters))));
         }
         let position = Position { epoch: state.known, index: state.log.last().index.next() };
-        let reuse = mutation::on(Mutation::ReuseOffset);
-        let first_offset = if reuse { state.queue_state.next_offset() } else { state.log.next_offset() };
+        let first_offset = state.log.next_offset();
+        mutate!(ReuseOffset: let first_offset = state.queue_state.next_offset());
         let time = self.entry_time(copied_time, offsets, state);
         records.extend(self.timestamp_note(&messages, time, state));
         let layout = Layout::choose(&messages, state.format_3 || !blocks.is_empty());
         let committed = state.queue_state.applied().index;
-        let bytes =
-            Entry::encode_with_blocks(layout, (position, first_offset, time, committed), &records, &blocks, &messages);
+        let header = EntryHeader { position, first_offset, time, committed };
+        let bytes = Entry::encode_with_blocks(layout, header, &records, &blocks, &messages);
         let bytes = if copied_time.is_some() { copying::without_placeholders(bytes, &messages) } else { bytes };
         let expiring = record::has_special(&blocks, &messages);
         let entry = Entry { position, first_offset, time, messages: offsets as u32, expiring, committed, records };
@@ -325,26 +346,29 @@ impl Leader {
         state: &mut ReplicaState,
         now: Moment,
         from: Process,
-        (epoch, version, index): (Epoch, Version, Index),
+        report: DurableReport,
         out: &mut Vec<Action>,
     ) {
-        let foreign = epoch != state.known && !mutation::on(Mutation::CountForeignEpoch);
-        if foreign || index > state.log.last().index {
+        let is_foreign = report.epoch != state.known;
+        mutate!(CountForeignEpoch: let is_foreign = false);
+        if is_foreign || report.index > state.log.last().index {
             return;
         }
         let Some(mirror) = self.mirrors.get_mut(&from.node) else { return };
         if !mirror.admit(from, now) {
             return;
         }
-        if version < mirror.since && !mutation::on(Mutation::CountOldCopy) {
+        let is_from_earlier_copy = report.version < mirror.since;
+        mutate!(CountOldCopy: let is_from_earlier_copy = false);
+        if is_from_earlier_copy {
             return;
         }
-        mirror.on_durable(now, index);
+        mirror.on_durable(now, report.index);
         mirror.replicate(state, now, out);
         self.commit(state, now, out);
         let settled = state.assignment.as_ref().is_none_or(|assignment| {
-            let member = from.member();
-            if assignment.max_lag.is_some() { &assignment.trailing } else { &assignment.isr }.contains(&member)
+            let members = if assignment.max_lag.is_some() { &assignment.trailing } else { &assignment.isr };
+            members.contains(&from.member())
         });
         if !settled {
             self.review(state, now, out);
@@ -354,11 +378,12 @@ impl Leader {
     /// Discards the mirrors' reports when the plan changes to fsync, because they covered data that was only received
     /// (§5.7 †). All mirrors report again, and their lag is measured from now.
     pub(crate) fn forget_received(&mut self, now: Moment) {
-        if !mutation::on(Mutation::CountReceived) {
-            self.mirrors.values_mut().for_each(|mirror| mirror.forget_report());
-            self.append_times = AppendTimes::default();
-            self.append_times.push(Index(0), now, 0);
+        mutate!(CountReceived: return);
+        for mirror in self.mirrors.values_mut() {
+            mirror.forget_report();
         }
+        self.append_times = AppendTimes::default();
+        self.append_times.push(Index(0), now, 0);
     }
 
     pub(crate) fn on_diverged(
@@ -367,7 +392,7 @@ impl Leader {
         now: Moment,
         from: Process,
         epoch: Epoch,
-        report: (Position, bool, &[Position]),
+        report: DivergedReport<'_>,
         out: &mut Vec<Action>,
     ) {
         if epoch != state.known {
@@ -440,7 +465,17 @@ impl Leader {
     /// The commit rule (§1): the lowest durable index in the maximal in-sync set, and at most `max-lag` ahead of any
     /// trailing member. Nothing commits while the applied in-sync set is too small.
     fn commit_index(&self, state: &ReplicaState, assignment: &Assignment) -> Option<Index> {
-        (!assignment.is_short()).then(|| self.in_sync_limit(state, assignment).min(self.trailing_limit(assignment)))
+        let is_short = assignment.is_short();
+        mutate!(IgnoreMinInSync: let is_short = false);
+        if is_short {
+            return None;
+        }
+        let in_sync_limit = self.in_sync_limit(state, assignment);
+        let trailing_limit = self.trailing_limit(assignment);
+        mutate!(CommitUnsynced: return Some(state.log.last().index));
+        mutate!(ConfirmBeforeSlowestMirror: return Some(state.disk.durable()));
+        mutate!(IgnoreLag: if assignment.max_lag.is_some() { return Some(in_sync_limit) });
+        Some(in_sync_limit.min(trailing_limit))
     }
 
     /// The highest index that the leader and the maximal in-sync set have on disk.
@@ -460,18 +495,11 @@ impl Leader {
     /// Applies the entries up to the commit index, and releases the state that only they needed.
     fn commit(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let Some(assignment) = state.assignment.clone() else { return };
-        let commit = self.commit_index(state, &assignment);
-        let Some(commit) = self.mutate_commit(commit, state, &assignment) else { return };
+        assert!(assignment.epoch == state.known && state.led == state.known, "only the current epoch's leader commits");
+        let Some(commit) = self.commit_index(state, &assignment) else { return };
+        assert!(commit <= state.log.last().index, "only entries in the leader's log are committed");
         if commit > state.queue_state.applied().index {
-            if !self.keys.is_empty() {
-                // Committed keys are in the queue state, so they are dropped here.
-                for pending in state.log.all_pending().take_while(|pending| pending.entry.position.index <= commit) {
-                    let records = pending.entry.records.iter();
-                    let keys =
-                        records.filter_map(|r| if let Record::Keys { keys, .. } = r { Some(keys) } else { None });
-                    keys.flatten().for_each(|(key, until)| self.keys.remove(*key, *until));
-                }
-            }
+            self.forget_committed_keys(state, commit);
             state.apply(commit, Some(out));
             state.is_proven |= state.queue_state.applied().epoch == state.known;
             self.pace.committed(commit, now);
@@ -490,18 +518,17 @@ impl Leader {
         state.checkpoint(now, release_limit.unwrap_or(Index(u64::MAX)), out);
     }
 
-    /// Returns `correct`, unless a mutation test breaks the commit rule.
-    fn mutate_commit(&self, correct: Option<Index>, state: &ReplicaState, assignment: &Assignment) -> Option<Index> {
-        if mutation::on(Mutation::IgnoreMinInSync) {
-            Some(self.in_sync_limit(state, assignment).min(self.trailing_limit(assignment)))
-        } else if mutation::on(Mutation::CommitUnsynced) {
-            correct.map(|_| state.log.last().index)
-        } else if mutation::on(Mutation::ConfirmBeforeSlowestMirror) {
-            correct.map(|_| state.disk.durable())
-        } else if mutation::on(Mutation::IgnoreLag) && assignment.max_lag.is_some() {
-            correct.map(|_| self.in_sync_limit(state, assignment))
-        } else {
-            correct
+    /// Drops the deduplication keys of the entries up to `commit`, because the queue state takes them over.
+    fn forget_committed_keys(&mut self, state: &ReplicaState, commit: Index) {
+        if self.keys.is_empty() {
+            return;
+        }
+        let committed = state.log.all_pending().take_while(|pending| pending.entry.position.index <= commit);
+        for record in committed.flat_map(|pending| &pending.entry.records) {
+            let Record::Keys { keys, .. } = record else { continue };
+            for &(key, until) in keys {
+                self.keys.remove(key, until);
+            }
         }
     }
 

@@ -27,6 +27,7 @@ pub mod message;
 mod mirror;
 #[cfg(test)]
 mod model;
+mod mutated;
 pub mod notes;
 pub mod positions;
 pub mod producers;

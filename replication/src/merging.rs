@@ -8,8 +8,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Moment};
+use warren_types::{Index, Moment, mutate};
 
 use crate::log::counted_size;
 use crate::record::{self, Entry, Record, Summary};
@@ -159,14 +158,18 @@ impl ReplicaState {
         if first > last {
             return;
         }
+        assert!(last <= self.queue_state.applied().index, "only applied entries are merged");
         if last > self.log.merged_limit {
-            // †: the store keeps the order of writes, so no process finds the merged entry without this checkpoint.
-            self.log.merged_limit = self.queue_state.applied().index.min(self.archive_limit());
-            if !mutation::on(Mutation::MergeAboveCheckpoint) {
-                self.write_checkpoint(now, Index(0), out);
-            }
+            self.raise_merged_limit(now, out);
         }
-        debug_assert!(last <= self.queue_state.applied().index, "only applied entries are merged");
         self.write(now, Write::Merge { first, last, entry: summary.encode() }, out);
+    }
+
+    /// Records in a checkpoint how far entries may be merged. †: the store keeps the order of writes, so no process finds
+    /// a merged entry without this checkpoint.
+    fn raise_merged_limit(&mut self, now: Moment, out: &mut Vec<Action>) {
+        self.log.merged_limit = self.queue_state.applied().index.min(self.archive_limit());
+        mutate!(MergeAboveCheckpoint: return);
+        self.write_checkpoint(now, Index(0), out);
     }
 }

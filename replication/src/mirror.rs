@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Epoch, Index, Moment, NodeId, Position};
+use warren_types::{Epoch, Index, Moment, NodeId, Position, mutate};
 
 use crate::checkpoint::Checkpoint;
 use crate::conflict::{Evidence, Resolution};
 use crate::log::position_in;
 use crate::message::{MirrorMessage, UncleanReset};
+use crate::mutated;
 use crate::rare;
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
@@ -87,11 +87,8 @@ fn is_truncatable(state: &ReplicaState, from: Index, unclean: Position) -> bool 
 impl Mirror {
     /// Resets the state for a new epoch, in which no entry is known to match the leader's yet (§5.2 †).
     pub(crate) fn reset(&mut self) {
-        let matched = self.matched;
+        mutate!(CountOldDurable: { *self = Self { matched: self.matched, ..Self::default() }; return; });
         *self = Self::default();
-        if mutation::on(Mutation::CountOldDurable) {
-            self.matched = matched;
-        }
     }
 
     /// Forces a new report, because the meaning of "durable" has changed (§5.7).
@@ -118,12 +115,7 @@ impl Mirror {
         self.leader = Some(from);
         let Append { prev, commit, unclean, proven, .. } = append;
         let evidence = Evidence { commit, proven };
-        if mutation::on(Mutation::TruncateToCommit) && self.matched == Index(0) {
-            let from = state.queue_state.applied().index.next();
-            if from <= state.log.last().index {
-                state.truncate(now, from, false, out);
-            }
-        }
+        mutate!(TruncateToCommit: mutated::truncate_to_commit(state, self.matched, now, out));
         // A leader that has lost the marker of an old unclean election writes it again. That marker does not justify a
         // truncation.
         if !self.left_behind && !self.may_truncate(state, unclean, evidence, out) {
@@ -135,9 +127,7 @@ impl Mirror {
         self.left_behind |= is_left_behind(state, unclean);
         if self.left_behind || !state.log.holds(prev) {
             self.report_diverged(state, out);
-            if mutation::on(Mutation::CountOldDurable) {
-                self.apply_and_report(state, now, out);
-            }
+            mutate!(CountOldDurable: self.apply_and_report(state, now, out));
             return None;
         }
         let Some(Matched { end, cut, new_entries, stop }) = self.match_entries(state, append, evidence, out) else {
@@ -149,7 +139,9 @@ impl Mirror {
             rare::reached("mirror-truncates");
             // If this mirror objected earlier, the leader has removed it before the catalog could elect it.
             let is_overruled = std::mem::take(&mut self.is_objecting);
-            out.extend(is_overruled.then_some(Action::Conflict(from, Conflict::Overruled)));
+            if is_overruled {
+                out.push(Action::Conflict(from, Conflict::Overruled));
+            }
             state.truncate(now, from, from <= unclean.index || is_overruled, out);
         }
         let merged = if let Some(Stop::Merged(position)) = stop { Some(position) } else { None };
@@ -194,10 +186,7 @@ impl Mirror {
                 break;
             };
             if is_first_new && let Some(theirs) = state.log.first_conflict(first, position) {
-                if mutation::on(Mutation::SkipTruncation) {
-                    matched.end = position;
-                    continue;
-                }
+                mutate!(SkipTruncation: { matched.end = position; continue; });
                 if !self.may_truncate(state, theirs, evidence, out) {
                     return None;
                 }
@@ -211,7 +200,9 @@ impl Mirror {
                 self.left_behind = true;
                 return None;
             }
-            if entry.is_merged() && !state.log.is_included(position.index) && !mutation::on(Mutation::ApplyMerged) {
+            let lacks_records = entry.is_merged() && !state.log.is_included(position.index);
+            mutate!(ApplyMerged: let lacks_records = false);
+            if lacks_records {
                 matched.stop = Some(Stop::Merged(position));
                 break;
             }
@@ -273,7 +264,8 @@ impl Mirror {
         state: &mut ReplicaState,
         now: Moment,
         from: NodeId,
-        (bytes, reset): (Bytes, Option<UncleanReset>),
+        bytes: Bytes,
+        reset: Option<UncleanReset>,
         out: &mut Vec<Action>,
     ) {
         self.leader = Some(from);
@@ -282,12 +274,13 @@ impl Mirror {
         if base.index != checkpoint.base.index.max(checkpoint.offload.through) {
             return;
         }
-        let ignores_membership = mutation::on(Mutation::InstallInSync);
-        let again = mutation::on(Mutation::InstallTwice);
         let left_behind = reset.is_some_and(|reset| self.left_behind || is_left_behind(state, reset.unclean));
         // An empty log holds base 0, but needs the state for the leader's merged entries.
         let needs_state = state.log.last().index == Index(0) && !state.log.is_included(checkpoint.offload.included);
-        if state.log.holds(base) && !needs_state && !left_behind && !ignores_membership && !again {
+        let is_redundant = state.log.holds(base) && !needs_state && !left_behind;
+        mutate!(InstallInSync: let is_redundant = false);
+        mutate!(InstallTwice: let is_redundant = false);
+        if is_redundant {
             state.store_epoch(now, out);
             self.matched = self.matched.max(base.index);
             self.reply_due = true;
@@ -295,7 +288,8 @@ impl Mirror {
         }
         // A stale applied catalog may still list this replica. The message is then ignored, and the leader resends it.
         let counted = state.assignment.as_ref().is_none_or(|assignment| assignment.counts(&state.me.member()));
-        if counted && !ignores_membership {
+        mutate!(InstallInSync: let counted = false);
+        if counted {
             return;
         }
         let mut aside = reset.map(|reset| reset.common.next());
@@ -308,12 +302,14 @@ impl Mirror {
                 Resolution::Yield => self.is_objecting.then_some(Conflict::Overruled),
                 _ => Some(Conflict::Forked),
             };
-            out.extend(conflict.map(|conflict| Action::Conflict(divergence, conflict)));
-            aside = conflict.map(|_| divergence).or(aside);
+            if let Some(conflict) = conflict {
+                out.push(Action::Conflict(divergence, conflict));
+                aside = Some(divergence);
+            }
         }
         rare::reached("mirror-installs-checkpoint");
         state.store_epoch(now, out);
-        state.install(now, (bytes, checkpoint), aside, out);
+        state.install(now, bytes, checkpoint, aside, out);
         self.left_behind = false;
         self.is_objecting = false;
         self.matched = base.index;
@@ -327,9 +323,10 @@ impl Mirror {
 
     /// Applies entries that are committed and on disk here, then reports the durable index.
     fn apply_and_report(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let matched = if mutation::on(Mutation::TrustCommit) { state.log.last().index } else { self.matched };
+        let commit = self.leader_commit.min(self.matched);
+        mutate!(TrustCommit: let commit = self.leader_commit.min(state.log.last().index));
         // The applied index never runs ahead of the disk, so a checkpoint can be taken at any time.
-        let commit = self.leader_commit.min(matched).min(state.disk.durable());
+        let commit = commit.min(state.disk.durable());
         state.apply(commit, None);
         let applied = state.queue_state.applied();
         state.is_proven |=
@@ -341,15 +338,18 @@ impl Mirror {
 
     fn report(&mut self, state: &ReplicaState, out: &mut Vec<Action>) {
         let Some(leader) = self.leader else { return };
-        let unsynced = mutation::on(Mutation::ReportUnsynced);
-        if !state.disk.may_report() && !unsynced {
+        let may_report = state.disk.may_report();
+        mutate!(ReportUnsynced: let may_report = true);
+        if !may_report {
             return;
         }
-        let durable = if unsynced { self.matched } else { self.matched.min(state.readable_index()) };
+        let durable = self.matched.min(state.readable_index());
+        mutate!(ReportUnsynced: let durable = self.matched);
         if self.reply_due || self.reported.is_none_or(|reported| reported < durable) {
             self.reply_due = false;
             self.reported = Some(durable);
-            let received = state.counts_received() && !unsynced;
+            let received = state.counts_received();
+            mutate!(ReportUnsynced: let received = false);
             let message =
                 MirrorMessage::Durable { epoch: state.known, version: state.leader_version, index: durable, received };
             out.push(Action::Send { to: leader, message });

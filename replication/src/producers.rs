@@ -287,7 +287,8 @@ impl Producers {
     pub(crate) fn record(
         &mut self,
         name: &[u8],
-        (producer, transaction): (Option<&Producer>, Option<Transactional>),
+        producer: Option<&Producer>,
+        transaction: Option<Transactional>,
         span: u64,
         offset: Offset,
     ) -> Option<Note> {

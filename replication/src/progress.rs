@@ -4,14 +4,24 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version};
+use warren_types::{Index, Member, Moment, NodeId, Offset, Position, Process, Version, mutate};
 
 use crate::checkpoint;
 use crate::message::{MirrorMessage, UncleanReset};
 use crate::record;
 use crate::replica_state::ReplicaState;
 use crate::step::Action;
+
+/// A mirror's description of its log in a [`MirrorMessage::Diverged`].
+#[derive(Clone, Copy)]
+pub(crate) struct DivergedReport<'a> {
+    /// The end of the mirror's log.
+    pub(crate) last: Position,
+    /// Whether the mirror has applied entries that the leader lacks, so that it must be rebuilt.
+    pub(crate) left_behind: bool,
+    /// The first position of each epoch in the mirror's log.
+    pub(crate) history: &'a [Position],
+}
 
 /// The phase of replication to a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -204,9 +214,10 @@ impl Progress {
         &mut self,
         state: &ReplicaState,
         now: Moment,
-        (last, left_behind, history): (Position, bool, &[Position]),
+        report: DivergedReport<'_>,
         out: &mut Vec<Action>,
     ) {
+        let DivergedReport { last, left_behind, history } = report;
         let common = state.log.last_common_index(history, last).max(self.durable.unwrap_or_default());
         // A mirror rejects every append in flight. Only the first rejection matters.
         let fresh = now.micros_since(self.last_contact) < state.settings.resend;
@@ -441,7 +452,8 @@ impl Progress {
 
     /// Sends a message that the mirror must reply to.
     fn probe(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
-        let lacks_base = self.next <= state.log.local_base() && !mutation::on(Mutation::KeepEmptiedMember);
+        let lacks_base = self.next <= state.log.local_base();
+        mutate!(KeepEmptiedMember: let lacks_base = false);
         match self.phase {
             // An append before the base would match, and the member would never detect its loss.
             Phase::Streaming if lacks_base && self.is_node_counted(state) => self.probe_base(state, now, out),

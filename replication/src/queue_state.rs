@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Confirm, Offset, Position};
+use warren_types::{Confirm, Offset, Position, mutate};
 
 use crate::archive::Archive;
 use crate::codec::{Malformed, Reader, Writer};
@@ -151,6 +150,8 @@ impl QueueState {
     /// The queue state at the base of a log, where all earlier messages are settled. The sessions, the watermark and
     /// the queue-wide notes may be from a later index, because replaying entries over them has no effect (§5.3).
     pub(crate) fn at_base(&self, base: Position, next_offset: Offset) -> Self {
+        let sessions = self.sessions.clone();
+        mutate!(InstallWithoutSessions: let sessions = SessionTable::default());
         Self {
             applied: base,
             time: self.time,
@@ -162,10 +163,7 @@ impl QueueState {
             keys: self.keys.clone(),
             counts: BTreeMap::new(),
             reserved: Reserved::default(),
-            sessions: match mutation::on(Mutation::InstallWithoutSessions) {
-                true => SessionTable::default(),
-                false => self.sessions.clone(),
-            },
+            sessions,
             notes: self.notes().map(Notes::without_messages).filter(|notes| !notes.is_empty()).map(Box::new),
         }
     }
@@ -215,8 +213,8 @@ impl QueueState {
                 }
                 Record::Return { offsets } => {
                     for &(offset, count) in offsets {
-                        let counts = self.live.contains(offset.0)
-                            && (count == self.count(offset) + 1 || mutation::on(Mutation::CountAnyReturn));
+                        let counts = self.live.contains(offset.0) && count == self.count(offset) + 1;
+                        mutate!(CountAnyReturn: let counts = self.live.contains(offset.0));
                         if counts {
                             self.counts.insert(offset.0, count);
                             self.notes.iter_mut().for_each(|notes| notes.returned(offset.0..offset.0 + 1));
@@ -320,10 +318,10 @@ impl QueueState {
             at = gone.end;
             effects.settled.push(gone);
         });
-        if mutation::on(Mutation::SettleTwice) {
-            effects.settled.extend((at < end).then_some(at..end));
+        if at < end {
+            mutate!(SettleTwice: effects.settled.push(at..end));
+            effects.ignored.push(at..end);
         }
-        effects.ignored.extend((at < end).then_some(at..end));
     }
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {

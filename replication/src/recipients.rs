@@ -6,8 +6,7 @@
 
 use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Index, Process};
+use warren_types::{Index, Process, mutate};
 
 use crate::codec::{Malformed, Reader, Writer};
 
@@ -62,8 +61,12 @@ impl Recorder {
     /// Continues from the last note of the inherited log. Returns that note if it is still valid.
     pub fn inherit<'a>(&mut self, noted: Option<&'a Recipients>) -> Option<&'a Recipients> {
         let generation = self.current.generation;
-        let noted =
-            noted.filter(|noted| noted.generation == generation || mutation::on(Mutation::TrustVoidRecipients))?;
+        let noted = noted?;
+        let is_valid = noted.generation == generation;
+        mutate!(TrustVoidRecipients: let is_valid = true);
+        if !is_valid {
+            return None;
+        }
         *self = Self { current: Recipients { generation, ..noted.clone() }, is_noted: true, ..Self::default() };
         Some(noted)
     }
@@ -122,8 +125,7 @@ impl Recorder {
     /// Whether every note that a successor can inherit covers the current recipients.
     #[must_use]
     pub fn is_in_force(&self, committed: Index) -> bool {
-        !self.is_noted
-            || self.change != Some(Change::Widened) && committed >= self.widened_at
-            || mutation::on(Mutation::DeliverUnrecorded)
+        mutate!(DeliverUnrecorded: return true);
+        !self.is_noted || self.change != Some(Change::Widened) && committed >= self.widened_at
     }
 }

@@ -4,8 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Boot, Epoch, Index, Offset, Position, QueueId};
+use warren_types::{Boot, Epoch, Index, Offset, Position, QueueId, mutate};
 
 use crate::checkpoint::{Checkpoint, CheckpointError};
 use crate::damage::Damaged;
@@ -218,7 +217,8 @@ impl Recovery {
         if self.unread > 0 && !self.damaged.is_lost() {
             self.damaged.mark_lost(self.log.last().index.next());
         }
-        if self.unsynced && !mutation::on(Mutation::KeepUnsynced) {
+        mutate!(KeepUnsynced: return self);
+        if self.unsynced {
             self.damaged.mark_unsynced(self.log.last().index.next());
         }
         self

@@ -10,14 +10,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version};
+use warren_types::{
+    Assignment, Clock, Durability, Epoch, Index, LogEnd, Moment, NodeId, Offset, Process, Version, mutate,
+};
 
 use crate::counters::{Counters, EngineCounters};
-use crate::leader::{DiskStalled, Leader};
+use crate::leader::{DiskStalled, DurableReport, Leader};
 use crate::merging::Examined;
 use crate::message::MirrorMessage;
 use crate::mirror::{Append, Mirror};
+use crate::progress::DivergedReport;
 use crate::record;
 use crate::recovery::Recovery;
 use crate::replica_state::ReplicaState;
@@ -86,7 +88,9 @@ impl Replica {
             Event::Idle if self.has_settled_log() => self.state.take_checkpoint(now, Index(u64::MAX), out),
             Event::Idle => {}
         }
-        debug_assert_eq!(self.check_invariants(), Ok(()));
+        if cfg!(any(test, debug_assertions)) {
+            assert_eq!(self.check_invariants(), Ok(()));
+        }
     }
 
     /// Adds a proposal to the next log entry. A mirror ignores it, because a leader that has stepped down sends no
@@ -247,10 +251,8 @@ impl Replica {
         self.offered = None;
         self.offer(now, out);
         let me = self.state.me;
-        let named = match assignment.leader {
-            Some(leader) if mutation::on(Mutation::IgnoreBoot) => leader.node == me.node,
-            leader => leader == Some(me),
-        };
+        let named = assignment.leader == Some(me);
+        mutate!(IgnoreBoot: let named = assignment.leader.is_some_and(|leader| leader.node == me.node));
         let leading = named && assignment.epoch == self.state.known;
         match &mut self.role {
             Role::Leader(leader) if leading => leader.on_assigned(&mut self.state, now, out),
@@ -258,7 +260,8 @@ impl Replica {
             // §4.0: a process never leads the same epoch twice, and never leads a superseded epoch.
             Role::Mirror(mirror) => {
                 mirror.on_assigned(&self.state, out);
-                let again = assignment.epoch <= self.state.led && !mutation::on(Mutation::LeadAgain);
+                let again = assignment.epoch <= self.state.led;
+                mutate!(LeadAgain: let again = false);
                 if leading && !again && assignment.isr.contains(&me.member()) {
                     self.state.led = assignment.epoch;
                     self.resigned = None;
@@ -281,7 +284,7 @@ impl Replica {
         match message {
             MirrorMessage::Append { epoch, version, prev, commit, unclean, proven, entries } => {
                 let append = Append { epoch, prev, commit, unclean, proven, entries };
-                self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
+                self.on_leader_message(now, from, epoch, version, out, |mirror, state, out| {
                     if state.misses_committed(version, prev, commit) {
                         state.damaged.mark_lost(state.log.last().index.next());
                         return state.report_damage(now, out);
@@ -303,8 +306,8 @@ impl Replica {
                 });
             }
             MirrorMessage::Install { epoch, version, checkpoint, reset } => {
-                self.on_leader_message(now, from, (epoch, version), out, |mirror, state, out| {
-                    mirror.on_install(state, now, from.node, (checkpoint, reset), out);
+                self.on_leader_message(now, from, epoch, version, out, |mirror, state, out| {
+                    mirror.on_install(state, now, from.node, checkpoint, reset, out);
                 });
             }
             MirrorMessage::Durable { epoch, version, index, received } => {
@@ -313,7 +316,7 @@ impl Replica {
                 if let Role::Leader(leader) = &mut self.role
                     && counts
                 {
-                    leader.on_durable(&mut self.state, now, from, (epoch, version, index), out);
+                    leader.on_durable(&mut self.state, now, from, DurableReport { epoch, version, index }, out);
                 }
             }
             MirrorMessage::Diverged { epoch, last, committed, left_behind, history, .. } => {
@@ -322,7 +325,8 @@ impl Replica {
                     self.on_missing(now, self.state.log.last_common_index(&history, last).next(), out);
                 }
                 if let Role::Leader(leader) = &mut self.role {
-                    leader.on_diverged(&self.state, now, from, epoch, (last, left_behind, &history), out);
+                    let report = DivergedReport { last, left_behind, history: &history };
+                    leader.on_diverged(&self.state, now, from, epoch, report, out);
                 }
             }
             MirrorMessage::Fenced { epoch } => self.observe_epoch(epoch, out),
@@ -336,20 +340,17 @@ impl Replica {
         &mut self,
         now: Moment,
         from: Process,
-        (epoch, version): (Epoch, Version),
+        epoch: Epoch,
+        version: Version,
         out: &mut Vec<Action>,
         handle: impl FnOnce(&mut Mirror, &mut ReplicaState, &mut Vec<Action>),
     ) {
+        mutate!(AcceptOlderEpoch: self.return_to_older_epoch(epoch, out));
         if epoch < self.state.known {
-            if !mutation::on(Mutation::AcceptOlderEpoch) {
-                crate::rare::reached("mirror-fences-leader");
-                let message = MirrorMessage::Fenced { epoch: self.state.known };
-                out.push(Action::Send { to: from.node, message });
-                return;
-            }
-            self.step_down(out);
-            self.state.known = epoch;
-            self.role = Role::Mirror(Mirror::default());
+            crate::rare::reached("mirror-fences-leader");
+            let message = MirrorMessage::Fenced { epoch: self.state.known };
+            out.push(Action::Send { to: from.node, message });
+            return;
         }
         self.observe_epoch(epoch, out);
         // Accept only the leader that the applied catalog names for this epoch.
@@ -367,6 +368,15 @@ impl Replica {
         }
         self.state.leader_version = self.state.leader_version.max(version);
         handle(mirror, &mut self.state, out);
+    }
+
+    /// Follows the leader of this epoch even if a higher one is known. Only a mutation calls this.
+    fn return_to_older_epoch(&mut self, epoch: Epoch, out: &mut Vec<Action>) {
+        if epoch < self.state.known {
+            self.step_down(out);
+            self.state.known = epoch;
+            self.role = Role::Mirror(Mirror::default());
+        }
     }
 
     /// Handles a mirror's proof that this leader lacks committed entries from this index on (§5.2 †). The leader's
@@ -460,13 +470,16 @@ impl Replica {
 
     /// Handles an unreadable entry (§5.4). This replica does not lead until a peer has supplied the entry.
     fn on_damage(&mut self, now: Moment, index: Index, out: &mut Vec<Action>) {
-        if self.state.mark_damaged(index) && !mutation::on(Mutation::VouchForDamaged) {
-            if self.is_leading() {
-                self.resign(now, out);
-            }
-            self.state.report_damage(now, out);
-            self.state.request_repair(now, out);
+        let is_new = self.state.mark_damaged(index);
+        mutate!(VouchForDamaged: return);
+        if !is_new {
+            return;
         }
+        if self.is_leading() {
+            self.resign(now, out);
+        }
+        self.state.report_damage(now, out);
+        self.state.request_repair(now, out);
     }
 
     fn on_tick(&mut self, now: Moment, out: &mut Vec<Action>) {

@@ -4,18 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version};
+use warren_types::{Assignment, Boot, Durability, Epoch, Index, Moment, Offset, Process, QueueId, Version, mutate};
 
-use crate::archive::Archive;
 use crate::checkpoint::{self, Checkpoint};
 use crate::compaction::Compaction;
 use crate::damage::Damaged;
 use crate::disk::Disk;
 use crate::log::{Log, Pending};
-use crate::notes::Note;
+use crate::mutated;
 use crate::queue_state::QueueState;
-use crate::record::{self, Entry, Record};
+use crate::record::{self, Entry};
 use crate::recovery::Recovery;
 use crate::settings::Settings;
 use crate::step::{Action, Committed, Write};
@@ -171,8 +169,8 @@ impl ReplicaState {
 
     /// Whether the leader accepts reports of entries that a mirror has received but not synced (§5.7 †).
     pub(crate) fn accepts_received(&self) -> bool {
+        mutate!(CountReceived: return true);
         self.assignment.as_ref().is_some_and(|assignment| assignment.durability != Durability::Fsync)
-            || mutation::on(Mutation::CountReceived)
     }
 
     /// Adopts the assignment's durability. After a change, no entry counts as durable until the write that records the
@@ -186,23 +184,24 @@ impl ReplicaState {
             return;
         }
         self.received = received;
-        if !mutation::on(Mutation::CountReceived) {
-            self.disk.truncate(Index(0));
-        }
+        self.forget_durable();
         self.write(now, Write::Received(received), out);
         self.received_write = self.disk.issued();
-        if !mutation::on(Mutation::CountReceived) {
-            self.disk.set_barrier();
-        }
+        mutate!(CountReceived: return);
+        self.disk.set_barrier();
+    }
+
+    /// Counts no entry as durable until a later write is on disk.
+    fn forget_durable(&mut self) {
+        mutate!(CountReceived: return);
+        self.disk.truncate(Index(0));
     }
 
     /// Issues a first write to sync the entries found at startup, which count as durable only after this process has
     /// synced them (§1).
     pub(crate) fn sync_recovered(&mut self, now: Moment, out: &mut Vec<Action>) {
         if self.disk.is_untouched() && self.log.last().index > Index(0) {
-            if mutation::on(Mutation::TrustFoundLog) {
-                self.disk.assume_durable(self.log.last().index);
-            }
+            mutate!(TrustFoundLog: self.disk.assume_durable(self.log.last().index));
             self.write(now, Write::Epoch(self.stored_epoch), out);
         }
     }
@@ -216,7 +215,8 @@ impl ReplicaState {
     /// Stores the known epoch before the first entry or acknowledgement in it (§5.1). Nothing is
     /// reported before this write is durable.
     pub(crate) fn store_epoch(&mut self, now: Moment, out: &mut Vec<Action>) {
-        if self.stored_epoch < self.known && !mutation::on(Mutation::ForgetEpoch) {
+        mutate!(ForgetEpoch: return);
+        if self.stored_epoch < self.known {
             self.stored_epoch = self.known;
             self.write(now, Write::Epoch(self.known), out);
             self.disk.set_barrier();
@@ -252,25 +252,33 @@ impl ReplicaState {
     /// Drops the entries from this index on, none of which is applied (§5.2). With `aside`, some of
     /// them may have been confirmed before an unclean election.
     pub(crate) fn truncate(&mut self, now: Moment, from: Index, aside: bool, out: &mut Vec<Action>) {
+        assert!(from > self.queue_state.applied().index, "applied entries are never truncated");
         self.log.truncate(from, self.queue_state.next_offset());
         self.disk.truncate(Index(from.0.saturating_sub(1)));
         self.damaged.truncate(from);
-        if !mutation::on(Mutation::KeepDivergedTail) {
-            self.write(now, Write::Truncate { from, aside }, out);
-        }
-        if !mutation::on(Mutation::ReportBeforeTruncated) {
-            self.disk.set_barrier();
-        }
+        self.write_truncation(now, from, aside, out);
+        mutate!(ReportBeforeTruncated: return);
+        self.disk.set_barrier();
     }
 
-    /// Replaces the replica's data with a checkpoint at the base of the leader's log (§5.3).
+    fn write_truncation(&mut self, now: Moment, from: Index, aside: bool, out: &mut Vec<Action>) {
+        mutate!(KeepDivergedTail: return);
+        self.write(now, Write::Truncate { from, aside }, out);
+    }
+
+    /// Replaces the replica's data with a checkpoint at the base of the leader's log (§5.3). `bytes` is its encoding.
     pub(crate) fn install(
         &mut self,
         now: Moment,
-        (bytes, checkpoint): (Bytes, Checkpoint),
+        bytes: Bytes,
+        checkpoint: Checkpoint,
         aside: Option<Index>,
         out: &mut Vec<Action>,
     ) {
+        assert!(
+            checkpoint.queue_state.applied().index == checkpoint.base.index.max(checkpoint.offload.through),
+            "an installed checkpoint ends where the stored entries begin"
+        );
         (self.log, self.queue_state) = checkpoint.open();
         self.copying_since = Some(self.known);
         self.compaction = Compaction::default();
@@ -285,7 +293,9 @@ impl ReplicaState {
         let archived = self.archive_limit();
         while self.log.can_apply_through(commit) {
             let Some(pending) = self.log.pop() else { break };
-            if self.log.is_included(pending.entry.position.index) && !mutation::on(Mutation::ApplyIncluded) {
+            let is_included = self.log.is_included(pending.entry.position.index);
+            mutate!(ApplyIncluded: let is_included = false);
+            if is_included {
                 self.queue_state.pass(pending.entry.position);
                 continue;
             }
@@ -310,8 +320,10 @@ impl ReplicaState {
     pub(crate) fn archive_limit(&self) -> Index {
         if self.log.is_included(self.queue_state.applied().index.next()) {
             // The state is ahead of the log, so it says nothing about the applied index.
-            Index(0)
-        } else if self.is_archiving && !mutation::on(Mutation::ReleaseUnarchived) {
+            return Index(0);
+        }
+        mutate!(ReleaseUnarchived: return Index(u64::MAX));
+        if self.is_archiving {
             self.queue_state.archive().map_or(Index(0), |archive| archive.end)
         } else {
             Index(u64::MAX)
@@ -320,19 +332,12 @@ impl ReplicaState {
 
     /// The last entry that the store may drop because the bucket has it, if the store still holds that entry (§7.3).
     fn offload_due(&self, release_limit: Index) -> Option<Index> {
-        let offloaded = self.mutated_archive().or(self.queue_state.archive())?.offloaded;
+        let archive = self.queue_state.archive();
+        mutate!(OffloadUncommitted: let archive = mutated::uncommitted_archive(&self.log).or(archive));
+        let offloaded = archive?.offloaded;
         // During a rebuild, the archive is ahead of the applied index.
         let limit = release_limit.min(self.queue_state.applied().index);
         (self.log.local_base() < offloaded && offloaded <= limit).then_some(offloaded)
-    }
-
-    /// An uncommitted archive, if a mutation test asks for it.
-    fn mutated_archive(&self) -> Option<&Archive> {
-        let pending = mutation::on(Mutation::OffloadUncommitted).then(|| self.log.all_pending())?;
-        pending.flat_map(|pending| &pending.entry.records).find_map(|record| match record {
-            Record::Note(Note::Archive(archive)) => Some(&**archive),
-            _ => None,
-        })
     }
 
     /// The last entry that a checkpoint may release if no message is live and none follows that entry.
@@ -391,6 +396,7 @@ impl ReplicaState {
 
     pub(crate) fn take_checkpoint(&mut self, now: Moment, release_limit: Index, out: &mut Vec<Action>) {
         let applied = self.queue_state.applied().index;
+        assert!(applied <= self.disk.durable(), "a checkpoint covers and releases only durable entries");
         self.log.grown_bytes = 0;
         self.log.grown_entries = 0;
         let next = self.queue_state.next_offset();

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use warren_message::{Message, Sender};
-use warren_types::{MAX_CLOCK_SKEW, Moment, Offset, Session, is_ahead};
+use warren_types::{MAX_CLOCK_SKEW, Moment, Offset, is_ahead};
 
 use super::Leader;
+use super::publishing::PublishHeader;
 use crate::record::{self, Edit};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Terms};
@@ -34,16 +35,17 @@ impl Leader {
     /// entry.
     pub(super) fn publish_copies(
         &mut self,
-        (session, floor, mut prev): (Session, u64, u64),
+        mut header: PublishHeader,
         messages: Vec<(u64, Message)>,
         mut terms: Terms,
-        (state, now): (&mut ReplicaState, Moment),
+        state: &mut ReplicaState,
+        now: Moment,
         out: &mut Vec<Action>,
     ) {
-        let highest = self.appended.enter(session, floor).highest();
-        if prev > highest {
+        let highest = self.appended.enter(header.session, header.floor).highest();
+        if header.prev > highest {
             // An earlier publish is missing, and its offsets must stay free.
-            return self.publish((session, floor, prev), messages, terms, state, out);
+            return self.publish(header, messages, terms, state, out);
         }
         terms.senders.resize_with(messages.len(), Sender::default);
         terms.keys.resize_with(messages.len(), Vec::new);
@@ -55,7 +57,7 @@ impl Leader {
             let keeps_offsets = start == Some(self.next_offset(state).0);
             let mut run = Vec::new();
             let mut end = start;
-            let mut last = prev;
+            let mut last = header.prev;
             let mut of_run = Terms { max_keys: terms.max_keys, ..Terms::default() };
             while let Some((nth, (((sequence, message), sender), keys))) =
                 rest.next_if(|(_, ((_, sender), _))| (offset_of(sender), time_of(sender)) == (end, time))
@@ -76,7 +78,8 @@ impl Leader {
             if time.is_some() && self.builder.offsets > 0 {
                 self.append(state, now, out);
             }
-            self.publish((session, floor, std::mem::replace(&mut prev, last)), run, of_run, state, out);
+            self.publish(header, run, of_run, state, out);
+            header.prev = last;
             if time.is_some() && self.builder.offsets > 0 {
                 // Makes the first entry record the highest timestamp, which the times of later entries would overstate.
                 self.max_timestamp.get_or_insert(if state.log.marks().marks.is_empty() { 0 } else { state.log.time() });

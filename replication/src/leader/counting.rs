@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use warren_types::Offset;
-use warren_types::mutation::{self, Mutation};
+use warren_types::{Offset, mutate};
 
 use super::Leader;
 use crate::counters::{Counters, EngineCounters};
@@ -33,7 +32,7 @@ pub(super) fn inherited(state: &ReplicaState) -> Counters {
     let pending =
         records.filter_map(|record| if let Record::Note(Note::Counters(it)) = record { Some(**it) } else { None });
     let noted = pending.last().or_else(|| state.queue_state.notes().and_then(Notes::counters));
-    let noted = noted.filter(|_| !mutation::on(Mutation::ForgetCounters));
+    mutate!(ForgetCounters: let noted = None);
     noted.unwrap_or_else(|| Counters { stored: unsettled(state), ..Counters::default() })
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use warren_message::{Message, MessageState, Origin, Producer, Sender};
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Confirm, Offset, Session, SessionKind};
+use warren_types::{Confirm, Offset, Session, SessionKind, mutate};
 
 use super::Leader;
+use crate::entry_builder::SequenceRun;
 use crate::exit::Exit;
 use crate::keys::{self, Key};
 use crate::notes::Note;
@@ -26,6 +26,16 @@ impl Terms {
         let fits = self.room.as_mut()?.take(self.payload_sizes.get(nth).copied().unwrap_or(0));
         (!fits).then_some(self.keep)
     }
+}
+
+/// The fields of a [`crate::step::Proposal::Publish`] that place its messages within their session.
+#[derive(Clone, Copy)]
+pub(super) struct PublishHeader {
+    pub(super) session: Session,
+    /// The publisher no longer waits for replies to sequence numbers below this one.
+    pub(super) floor: u64,
+    /// The sequence number that the publisher sent before the first message.
+    pub(super) prev: u64,
 }
 
 /// The working state while the publishes of one proposal are processed.
@@ -48,12 +58,13 @@ impl Leader {
     /// Accepts each sequence number once, in the order of sending (§4.8).
     pub(super) fn publish(
         &mut self,
-        (session, floor, mut prev): (Session, u64, u64),
+        header: PublishHeader,
         messages: Vec<(u64, Message)>,
         terms: Terms,
         state: &ReplicaState,
         out: &mut Vec<Action>,
     ) {
+        let PublishHeader { session, floor, mut prev } = header;
         let taken = std::mem::take(self.appended.enter(session, floor));
         let mut intake = Intake {
             session,
@@ -89,14 +100,16 @@ impl Leader {
                     };
                     Confirm { first: sequence, last, offset }.append_to(&mut confirmed);
                 }
-                Sequence::Refused => record::push_runs(&mut refused, (sequence, last)),
-                Sequence::New if prev > intake.taken.highest() && !mutation::on(Mutation::IgnorePredecessor) => {
-                    again = Some(intake.taken.highest() + 1);
-                    break;
-                }
+                Sequence::Refused => record::push_runs(&mut refused, sequence, last),
                 Sequence::New => {
+                    let lacks_predecessor = prev > intake.taken.highest();
+                    mutate!(IgnorePredecessor: let lacks_predecessor = false);
+                    if lacks_predecessor {
+                        again = Some(intake.taken.highest() + 1);
+                        break;
+                    }
                     self.builder.await_publisher(floor, prev);
-                    self.decide(&mut intake, nth, (sequence, last), message, state);
+                    self.decide(&mut intake, nth, SequenceRun { first: sequence, last }, message, state);
                 }
             }
             prev = last;
@@ -121,7 +134,8 @@ impl Leader {
             || prev > highest
             || !self.builder.messages.is_empty()
         {
-            return self.publish((session, floor, prev), block.numbered(&runs), Terms::default(), state, out);
+            let header = PublishHeader { session, floor, prev };
+            return self.publish(header, block.numbered(&runs), Terms::default(), state, out);
         }
         runs.iter().for_each(|(first, last)| taken.take(*first, *last));
         self.counters.published += block.messages();
@@ -131,7 +145,7 @@ impl Leader {
 
     /// Accepts or refuses the `nth` message of a proposal, which this session has not sent before.
     #[inline]
-    fn decide(&mut self, intake: &mut Intake, nth: usize, run: (u64, u64), message: Message, state: &ReplicaState) {
+    fn decide(&mut self, intake: &mut Intake, nth: usize, run: SequenceRun, message: Message, state: &ReplicaState) {
         let Intake { session, floor, ref mut terms, ref mut taken, .. } = *intake;
         let span = message.span();
         let time = state.time();
@@ -171,10 +185,10 @@ impl Leader {
                 // A smaller message that still fits would overtake this one.
                 terms.refused_from = Some(nth);
             }
-            taken.refuse(run.1);
+            taken.refuse(run.last);
             return self.builder.refuse(session, floor, run, keep.then_some(message));
         }
-        taken.take(run.0, run.1);
+        taken.take(run.first, run.last);
         if let Verdict::Repeated(offset) = verdict {
             self.counters.exits[Exit::Repeated] += if is_unwanted { 0 } else { span };
             return self.builder.duplicate(session, floor, run, offset);
@@ -204,7 +218,7 @@ impl Leader {
         let name = producer.as_ref().map(|it| it.name.clone());
         if let Some(name) = name.or_else(|| Some(Producer::name_of(transaction?.producer))) {
             let offset = Offset(state.log.next_offset().0 + self.builder.offsets);
-            intake.aborted.extend(self.producers.record(&name, (producer.as_ref(), transaction), span, offset));
+            intake.aborted.extend(self.producers.record(&name, producer.as_ref(), transaction, span, offset));
             intake.producers.insert(name);
         }
         if let Some(history) = history.filter(|history| !history.state.is_new()) {
@@ -231,7 +245,7 @@ impl Leader {
         *self.appended.enter(session, floor) = taken;
         arrivals.sort_unstable();
         for (Origin { queue, sequence, floor }, last) in arrivals {
-            self.builder.arrived(queue, floor, (sequence, last));
+            self.builder.arrived(queue, floor, SequenceRun { first: sequence, last });
         }
         if !keys.is_empty() {
             self.builder.keys(keys, terms.max_keys);

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Index, Member, Moment};
+use warren_types::{Assignment, Index, Member, Moment, mutate};
 
 use super::Leader;
 use crate::isr::Members;
@@ -96,7 +95,8 @@ impl Leader {
             if !assignment.replicas.contains(&mirror.node) || mirror.is_suspended(state) {
                 continue;
             }
-            let takeover = if mutation::on(Mutation::JoinBelowTakeover) { Index(0) } else { self.takeover };
+            let takeover = self.takeover;
+            mutate!(JoinBelowTakeover: let takeover = Index(0));
             let commit = state.queue_state.applied().index;
             if let Some(max_lag) = &assignment.max_lag {
                 // A rebuild that an earlier leader started is complete once the mirror has the inherited log. One that
@@ -118,7 +118,9 @@ impl Leader {
             let is_awaited =
                 assignment.isr.len() < state.bypass_floor as usize && mirror.was_sent_all(state.log.last().index);
             let wait = if is_awaited { timeout } else { settings.mirror_timeout / 4 };
-            if mutation::on(Mutation::AddToIsrEarly) || mirror.durable.is_some_and(|durable| durable >= needed) {
+            let has_caught_up = mirror.durable.is_some_and(|durable| durable >= needed);
+            mutate!(AddToIsrEarly: let has_caught_up = true);
+            if has_caught_up {
                 wanted.isr.insert(member);
             } else if mirror.durable.is_some_and(|durable| durable >= self.takeover)
                 && mirror.phase == Phase::Streaming

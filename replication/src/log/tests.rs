@@ -1,3 +1,5 @@
+use std::ops::Range;
+
 use bytes::BytesMut;
 use warren_types::{Boot, Epoch, Incarnation, NodeId, Process};
 
@@ -156,16 +158,18 @@ fn parts_keep_their_bytes_and_times_across_checkpoints_and_truncations() {
     let mut out = BytesMut::new();
     log.marks().up_to(Index(3)).encode(&mut out);
     let marks = Marks::decode(&mut Reader::new(&out)).unwrap_or_default();
-    let end = (at(1, 3), Offset(40), 1_000);
-    let history = log.history().to_vec();
-    let mut again = Log::from_checkpoint(
-        Position::default(),
-        Offset(0),
-        (history, Vec::new(), Completion::default()),
+    let mut again = Log::from_checkpoint(CheckpointedLog {
+        base: Position::default(),
+        base_offset: Offset(0),
+        last: at(1, 3),
+        next_offset: Offset(40),
+        time: 1_000,
+        bytes: log.applied_bytes(),
+        history: log.history().to_vec(),
+        unclean: Vec::new(),
+        completion: Completion::default(),
         marks,
-        end,
-        log.applied_bytes(),
-    );
+    });
     for index in 4..=5 {
         again.push(entry(index), Bytes::from(vec![0; 100]));
     }

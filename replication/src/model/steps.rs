@@ -363,7 +363,7 @@ impl State {
                 self.step(to.node.0 as usize, NOW, event);
             }
             InFlight::CatalogRequest { by, from, isr, trailing } => {
-                self.catalog.change(|catalog| catalog.propose(*by, from, (isr.clone(), trailing.clone())));
+                self.catalog.change(|catalog| catalog.propose(*by, from, isr.clone(), trailing.clone()));
             }
             InFlight::Offer { by, to, end } => self.catalog.change(|catalog| catalog.offer(*by, to, *end)),
         }

@@ -13,7 +13,7 @@ fn write(producers: &mut Producers, producer: &Producer, span: u64, part: Option
     let verdict = producers.judge(producer, span, part);
     if verdict == Verdict::New {
         let transaction = part.map(|part| Transactional { producer: 7, epoch: producer.epoch, part });
-        producers.record(&producer.name, (Some(producer), transaction), span, Offset(offset));
+        producers.record(&producer.name, Some(producer), transaction, span, Offset(offset));
     }
     verdict
 }

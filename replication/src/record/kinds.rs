@@ -313,11 +313,11 @@ fn runs(from: &mut Reader<'_>) -> Result<Vec<(u64, u64)>, Malformed> {
 
 /// Appends a number to the runs. It extends the last run if it follows directly.
 pub(crate) fn push_run(runs: &mut Vec<(u64, u64)>, value: u64) {
-    push_runs(runs, (value, value));
+    push_runs(runs, value, value);
 }
 
 /// Like [`push_run`], for an inclusive range.
-pub(crate) fn push_runs(runs: &mut Vec<(u64, u64)>, (first, last): (u64, u64)) {
+pub(crate) fn push_runs(runs: &mut Vec<(u64, u64)>, first: u64, last: u64) {
     match runs.last_mut() {
         Some((_, end)) if *end + 1 == first => *end = last,
         _ => runs.push((first, last)),

@@ -186,18 +186,20 @@ impl Entry {
         records: &[Record],
         messages: &[Message],
     ) -> Bytes {
-        Self::encode_with_blocks(layout, (position, first_offset, time, Index(0)), records, &[], messages)
+        let header = EntryHeader { position, first_offset, time, committed: Index(0) };
+        Self::encode_with_blocks(layout, header, records, &[], messages)
     }
 
     /// Like [`Self::encode`], with the commit index, and with blocks before the messages. Blocks require
     /// [`Layout::Block`].
     pub(crate) fn encode_with_blocks(
         layout: Layout,
-        (position, first_offset, time, committed): (Position, Offset, u64, Index),
+        header: EntryHeader,
         records: &[Record],
         blocks: &[Block],
         messages: &[Message],
     ) -> Bytes {
+        let EntryHeader { position, first_offset, time, committed } = header;
         let sizes = blocks.iter().map(|block| block.as_bytes().len());
         let payload: usize = sizes.chain(messages.iter().map(block::max_size)).sum();
         let mut out = BytesMut::with_capacity(FIXED + records.len() * 64 + payload);
@@ -221,6 +223,15 @@ impl Entry {
         layout.write(messages, &mut out);
         with_checksum(out)
     }
+}
+
+/// The fields of an [`Entry`] that do not follow from its records and messages.
+#[derive(Clone, Copy)]
+pub(crate) struct EntryHeader {
+    pub(crate) position: Position,
+    pub(crate) first_offset: Offset,
+    pub(crate) time: u64,
+    pub(crate) committed: Index,
 }
 
 /// See [`Entry::expiring`].

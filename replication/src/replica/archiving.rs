@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Clock, Index, Offset};
+use warren_types::{Clock, Index, Offset, mutate};
 
 use super::Replica;
 use crate::archive::{Archive, ArchivedCheckpoint, Change, LocalLimit, Run};
@@ -141,19 +140,27 @@ impl Replica {
         match *change {
             Change::Uploaded { writer, first, last, time, bytes } => {
                 // §7.2 †: only released entries, which hold no live messages, may be left out.
-                let is_gapless = first <= self.unarchived().start || mutation::on(Mutation::ArchiveWithGap);
+                let is_gapless = first <= self.unarchived().start;
+                mutate!(ArchiveWithGap: let is_gapless = true);
                 let continues = archive.end < first && is_gapless && first <= last.index;
-                (continues && is_committed(last)).then_some(())?;
+                if !continues || !is_committed(last) {
+                    return None;
+                }
                 archive.extend(Run { writer, first, last: last.index }, time, bytes);
             }
             Change::Checkpointed(checkpoint) => {
                 let is_newest = archive.checkpoint.is_none_or(|last| last.at.index <= checkpoint.at.index);
-                archive.checkpoint = Some((is_newest && is_committed(checkpoint.at)).then_some(checkpoint)?);
+                if !is_newest || !is_committed(checkpoint.at) {
+                    return None;
+                }
+                archive.checkpoint = Some(checkpoint);
             }
             Change::Offload => {}
             Change::Expire(ArchivedCheckpoint { at, needed, .. }) => {
                 // The checkpoint comes from the bucket, so the log must vouch for it.
-                (is_committed(at) && needed <= archive.checkpoint?.needed).then_some(())?;
+                if !is_committed(at) || needed > archive.checkpoint?.needed {
+                    return None;
+                }
                 archive.expire(needed.before().min(archive.end));
             }
             Change::Swept(through) => archive.swept = archive.swept.max(through.min(archive.expired)),

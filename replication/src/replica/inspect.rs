@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_types::mutation::{self, Mutation};
-use warren_types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version};
+use warren_types::{Assignment, Damage, Epoch, Index, Lag, Moment, NodeId, Offset, Position, Version, mutate};
 
 use super::{Replica, Role};
 use crate::positions::StoredPosition;
@@ -68,7 +67,8 @@ impl Replica {
     #[must_use]
     pub fn end_before(&self, epoch: Epoch) -> Option<Offset> {
         let log = &self.state.log;
-        let is_rebuilt = log.completion().from >= epoch && !mutation::on(Mutation::WitnessAfterRebuild);
+        let is_rebuilt = log.completion().from >= epoch;
+        mutate!(WitnessAfterRebuild: let is_rebuilt = false);
         (log.is_complete() && log.last().epoch < epoch && !is_rebuilt).then(|| log.next_offset())
     }
 

@@ -85,7 +85,8 @@ impl Catalog {
         &mut self,
         by: Process,
         from: &Assignment,
-        (isr, trailing): (BTreeSet<Member>, BTreeSet<Member>),
+        isr: BTreeSet<Member>,
+        trailing: BTreeSet<Member>,
     ) {
         let now = self.now();
         let compared = (now.epoch, now.version) == (from.epoch, from.version) && now.leader == Some(by);

@@ -387,7 +387,7 @@ impl World {
             }
             Scheduled::ProposeIsr { by, from, isr, trailing } => {
                 let before = Arc::clone(self.catalog.now());
-                self.catalog.propose(by, &from, (isr, trailing));
+                self.catalog.propose(by, &from, isr, trailing);
                 let now = self.catalog.now();
                 if before.isr != now.isr || before.trailing != now.trailing {
                     self.stats.isr_changes += 1;
