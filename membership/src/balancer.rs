@@ -14,6 +14,8 @@ use warren_types::{NodeId, Process};
 use crate::clock;
 use crate::config::TICK;
 use crate::core::Core;
+use crate::health::alarms::GossipedAlarm;
+use crate::raft::machine::Catalog;
 use crate::raft_leader::Denied;
 use crate::runtime::scan;
 
@@ -60,7 +62,7 @@ impl Observations {
         let state = core.catalog.state();
         let down = state.nodes().filter(|node| !self.live.contains(&node.process)).map(|node| since(node.id()));
         self.down_since = down.collect();
-        if self.down_since.len() * 2 >= state.nodes().len() && *core.lease.borrow() < clock::now() {
+        if self.down_since.len() * 2 >= state.nodes().len() && core.lease.end() < clock::now() {
             // This node may be the isolated one, so it cannot know how long the others have been down.
             self.down_since.values_mut().for_each(|since| *since = Instant::now());
         }
@@ -107,11 +109,10 @@ fn millis(span: Duration) -> u64 {
 pub(crate) fn conditions(core: &Core) -> Conditions {
     let roster = core.gossip().map(|gossip| gossip.roster().borrow().clone()).unwrap_or_default();
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
-    let is_resource_alarm = |alarm: &String| alarm == crate::MEMORY_ALARM || alarm == crate::DISK_ALARM;
     let impaired = &core.health.latest().assessment.impaired;
     let alarmed = live.iter().filter(|process| {
         impaired.contains_key(process)
-            || roster.get(process).is_some_and(|seen| seen.alarms.iter().any(is_resource_alarm))
+            || roster.get(process).is_some_and(|seen| seen.alarms.iter().any(GossipedAlarm::is_resource_alarm))
     });
     Conditions { alarmed: alarmed.map(|process| process.node).collect(), live, ..Conditions::default() }
 }
@@ -130,9 +131,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         let conditions = seen.update(&core);
         // A node that has just started may not have received gossip from the others yet.
-        let is_informed = core.leading().is_some() && core.since.elapsed() >= core.config.timing.detector();
+        let is_informed = core.leading().is_some() && core.lifecycle.uptime() >= core.config.timing.detector();
         let mut is_busy = false;
-        if is_informed && !core.is_stopping() && core.catalog.state().supports(Capability::ReplicaMoves) {
+        if is_informed && !core.lifecycle.is_stopping() && core.catalog.state().supports(Capability::ReplicaMoves) {
             if let Err(error) = act(&core, &conditions, &mut seen).await {
                 tracing::debug!(%error, "cannot advance the moves of replicas yet");
             }
@@ -153,7 +154,7 @@ async fn act(core: &Core, conditions: &Conditions, seen: &mut Observations) -> R
         commands.extend(seen.next_returns(core));
     }
     if !commands.is_empty() {
-        log(core, &commands);
+        log(&core.catalog, &commands);
         with_timeout(core.commit(commands)).await?;
     }
     with_timeout(remove_dismissed(core)).await
@@ -163,8 +164,8 @@ async fn with_timeout<T>(write: impl Future<Output = Result<T, Denied>>) -> Resu
     timeout(WRITE_TIMEOUT, write).await.unwrap_or_else(|_| Err(Denied::Unavailable("timed out".to_owned())))
 }
 
-fn log(core: &Core, commands: &[Command]) {
-    let state = core.catalog.state();
+fn log(catalog: &Catalog, commands: &[Command]) {
+    let state = catalog.state();
     let name = |node: NodeId| state.node(node).map(|node| node.name.as_str());
     for command in commands {
         match command {
@@ -180,8 +181,8 @@ fn log(core: &Core, commands: &[Command]) {
     }
 }
 
-async fn plan(core: &Core, conditions: &Conditions, weights: &Weights, scope: Scope<'_>) -> Option<Round> {
-    let planner = scan(&core.catalog.state(), |state| Planner::new(state, conditions, weights, scope));
+async fn plan(catalog: &Catalog, conditions: &Conditions, weights: &Weights, scope: Scope<'_>) -> Option<Round> {
+    let planner = scan(&catalog.state(), |state| Planner::new(state, conditions, weights, scope));
     tokio::task::spawn_blocking(move || planner.plan().into()).await.ok()
 }
 
@@ -197,7 +198,7 @@ async fn next_round(core: &Core, conditions: &Conditions) -> Option<Balance> {
         counts_only: true,
         leaders_only: false,
     };
-    let round = plan(core, conditions, &weights(core).await, scope).await?;
+    let round = plan(&core.catalog, conditions, &weights(core).await, scope).await?;
     Some(Balance::Continue { after: (rebalance.number, rebalance.rounds), round })
 }
 
@@ -221,7 +222,7 @@ async fn automatic_start(core: &Core, conditions: &Conditions) -> Option<Balance
     if imbalance.max() <= automatic.threshold {
         return Some(Balance::AcceptBalance);
     }
-    let round = plan(core, conditions, &weights, Scope { automatic: true, ..Scope::default() }).await?;
+    let round = plan(&core.catalog, conditions, &weights, Scope { automatic: true, ..Scope::default() }).await?;
     Some(Balance::Start { vhost: None, bandwidth: None, automatic: true, time: clock::wall(), round })
 }
 
@@ -256,17 +257,20 @@ async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
         let stopped = state.nodes().find(|node| state.balancing().is_dismissed(node.id()) && is_gone(&node.id()));
         stopped.map(|node| (node.id(), node.name.clone()))
     };
-    let orphan = membership.nodes().map(|(id, _)| NodeId(*id)).find(|node| core.is_forgotten(*node) && is_gone(node));
+    let orphan =
+        membership.nodes().map(|(id, _)| NodeId(*id)).find(|node| core.catalog.is_forgotten(*node) && is_gone(node));
     if let Some((node, name)) = stopped {
         if core.remove_node(node, false).await?.iter().all(Result::is_ok) {
             tracing::info!(node = name, "removed a decommissioned node from the cluster");
         }
-    } else if let (Some(node), Ok(_guard)) = (orphan, core.membership_lock.try_lock()) {
+    } else if let Some(node) = orphan
+        && let Some(_guard) = core.handles.try_lock_members()
+    {
         let change = match membership.voter_ids().any(|voter| voter == node.0) {
             true => ChangeMembers::RemoveVoters([node.0].into()),
             false => ChangeMembers::RemoveNodes([node.0].into()),
         };
-        core.until_deposed(raft.change_membership(change, false)).await?;
+        core.handles.until_deposed(raft.change_membership(change, false)).await?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use warren_types::{NodeId, Process, QueueId};
 use crate::config::TICK;
 use crate::core::Core;
 use crate::health::{Observation, Presence};
+use crate::raft::machine::Catalog;
 use crate::raft_leader::Denied;
 use crate::runtime::scan;
 use crate::{clock, succession};
@@ -107,7 +108,7 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
     let busy = !commands.is_empty();
     if !commands.is_empty() {
         let elected = commands.iter().find_map(|command| match command {
-            Command::Elect { dead, .. } => Some(names(core, dead)),
+            Command::Elect { dead, .. } => Some(names(&core.catalog, dead)),
             _ => None,
         });
         warren_tasks::delays::point("controller-decision").await;
@@ -134,8 +135,8 @@ async fn act(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<Pr
     busy
 }
 
-fn names(core: &Core, processes: &[Process]) -> String {
-    let state = core.catalog.state();
+fn names(catalog: &Catalog, processes: &[Process]) -> String {
+    let state = catalog.state();
     processes.iter().map(|process| state.name_of(process.node)).collect::<Vec<_>>().join(", ")
 }
 
@@ -148,7 +149,7 @@ fn build_view(core: &Core, leadership: &mut LeaderState, seen_alive: &BTreeSet<P
     let sees_majority = core.sees_majority_without(&crashed);
     let Assessment { mut impaired, apart, severed, .. } = health.assessment.clone();
     // The controller is not down, whatever it lacks.
-    impaired.entry(core.process).and_modify(|own| *own = Impairment::CutOff.min(*own));
+    impaired.entry(core.process()).and_modify(|own| *own = Impairment::CutOff.min(*own));
     let is_down =
         |process: &Process| confirmed_dead.contains(process) || impaired.get(process) == Some(&Impairment::Down);
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().filter(|process| !is_down(process)).collect();
@@ -211,11 +212,11 @@ pub(crate) const fn voters_wanted(members: usize) -> usize {
 /// demoted when it has no replicas left.
 pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let Some(raft) = core.raft() else { return Ok(()) };
-    let Ok(_guard) = core.membership_lock.try_lock() else { return Ok(()) };
+    let Some(_guard) = core.handles.try_lock_members() else { return Ok(()) };
     // A change of voters has two steps (joint consensus). If the leader failed between them, every decision still needs
     // a majority of the former voters too.
     if raft.server_metrics().borrow().membership_config.membership().get_joint_config().len() > 1 {
-        core.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true)).await?;
+        core.handles.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true)).await?;
         tracing::info!("completed an interrupted change of the catalog's voters");
         return Ok(());
     }
@@ -247,7 +248,9 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
             matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last && matched.index >= changed)
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
-            core.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true)).await?;
+            core.handles
+                .until_deposed(raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true))
+                .await?;
             let node = core.catalog.state().name_of(NodeId(learner));
             tracing::info!(node, "promoted a node to catalog voter");
         }
@@ -258,7 +261,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let surplus = surplus.min_by_key(|id| (!emptied.contains(id), live(*id), !decommissioned.contains(id)));
     let keeps_majority = |gone: &u64| voters.iter().filter(|id| *id != gone && live(**id)).count() * 2 >= voters.len();
     if let Some(surplus) = surplus.filter(keeps_majority) {
-        core.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true)).await?;
+        core.handles.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true)).await?;
     }
     Ok(())
 }

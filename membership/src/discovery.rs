@@ -39,14 +39,14 @@ pub struct Discovery {
 
 /// Resolves the seeds, and probes them and the registered nodes that gossip does not show.
 pub(crate) async fn discover(core: &Core) -> Discovery {
-    let seeds = resolve_seeds(core).await;
+    let seeds = resolve_seeds(&core.config.seeds).await;
     // A dual-stack node must count once.
     let mut addresses: BTreeSet<SocketAddr> =
-        seeds.iter().copied().filter(|address| address.is_ipv4() == core.address.is_ipv4()).collect();
-    let listed = (core.config.seeds.len() == 1 && addresses.contains(&core.address)).then_some(addresses.len());
+        seeds.iter().copied().filter(|address| address.is_ipv4() == core.address().is_ipv4()).collect();
+    let listed = (core.config.seeds.len() == 1 && addresses.contains(&core.address())).then_some(addresses.len());
     addresses.extend(core.catalog.state().nodes().filter_map(|node| node.addresses.gossip.parse::<SocketAddr>().ok()));
-    addresses.remove(&core.address);
-    if let Some(roster) = core.roster.get() {
+    addresses.remove(&core.address());
+    if let Some(roster) = core.handles.roster() {
         for seen in roster.borrow().values() {
             addresses.remove(&seen.record.catalog);
         }
@@ -69,7 +69,7 @@ fn has_enough(core: &Core) -> bool {
         return core.sees_majority() || known.is_subset(&running);
     }
     match roster.values().filter(|seen| seen.record.cluster().is_some()).count() {
-        0 if surviving_cluster(core, &roster).is_some() => false,
+        0 if surviving_cluster(&core.config, &roster).is_some() => false,
         // A minority of the seeds also needs the first seed.
         0 => roster.len() >= expected && expected * 2 > core.config.seeds.len(),
         members => members >= expected || running.len() >= expected.max(core.config.seeds.len()),
@@ -84,19 +84,19 @@ pub(crate) async fn contact_seeds(core: &Core, gossip: &Gossip) -> Infallible {
     loop {
         clock::tick(CONTACT_INTERVAL).await;
         if core.waits_for().is_none() {
-            core.waiting.set_obstacle(None);
+            core.formation.waiting().set_obstacle(None);
             continue;
         }
-        let seeds = resolve_seeds(core).await;
-        core.waiting.set_obstacle(isolation(core, &seeds));
+        let seeds = resolve_seeds(&core.config.seeds).await;
+        core.formation.waiting().set_obstacle(isolation(core, &seeds));
         let known: BTreeSet<SocketAddr> = gossip.roster().borrow().values().map(|seen| seen.record.catalog).collect();
         seeds.difference(&known).take(MAX_PROBES).for_each(|seed| gossip.contact(*seed));
     }
 }
 
-async fn resolve_seeds(core: &Core) -> BTreeSet<SocketAddr> {
+async fn resolve_seeds(seeds: &[String]) -> BTreeSet<SocketAddr> {
     let mut addresses = BTreeSet::new();
-    for seed in &core.config.seeds {
+    for seed in seeds {
         if let Ok(Ok(found)) = timeout(TIMEOUT, lookup_host(seed)).await {
             addresses.extend(found);
         }
@@ -108,7 +108,7 @@ async fn resolve_seeds(core: &Core) -> BTreeSet<SocketAddr> {
 fn isolation(core: &Core, seeds: &BTreeSet<SocketAddr>) -> Option<String> {
     let listen = core.config.listen;
     let is_here = |seed: SocketAddr| {
-        seed == core.address || seed.ip().is_loopback() || source_towards(seed).is_ok_and(|own| own.ip() == seed.ip())
+        seed == core.address() || seed.ip().is_loopback() || source_towards(seed).is_ok_and(|own| own.ip() == seed.ip())
     };
     let obstacle = |seed: &SocketAddr| match source_towards(*seed) {
         _ if !supports(listen, *seed) => Some(format!(
@@ -117,7 +117,7 @@ fn isolation(core: &Core, seeds: &BTreeSet<SocketAddr>) -> Option<String> {
             listen.port()
         )),
         Err(error) => Some(format!("this machine has no {} route to the seed {seed}: {error}", family(*seed))),
-        Ok(_) if core.address.ip().is_loopback() && core.config.advertise.is_none() => Some(format!(
+        Ok(_) if core.address().ip().is_loopback() && core.config.advertise.is_none() => Some(format!(
             "the seed {seed} is on another machine, but membership.listen is the loopback address {listen}"
         )),
         Ok(_) => None,

@@ -14,7 +14,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -196,7 +195,7 @@ impl ElectionTimer {
 
 /// Whether a majority supports an election that is due, and no other has begun meanwhile.
 async fn may_campaign(core: &Arc<Core>, timer: &ElectionTimer, observed: &Observation) -> bool {
-    let is_impaired = core.health.latest().assessment.impaired.contains_key(&core.process);
+    let is_impaired = core.health.latest().assessment.impaired.contains_key(&core.process());
     if is_impaired && timer.since.is_some_and(|since| since.elapsed() < IMPAIRED_DELAY) {
         return false;
     }
@@ -214,7 +213,7 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let has_quorum = core.sees_majority();
-        let write_time = Duration::from_micros(core.own_report().sync.unwrap_or(0));
+        let write_time = core.own_report().sync.unwrap_or_default();
         let observed = {
             let metrics = metrics.borrow_and_update();
             let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
@@ -230,10 +229,10 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 last_contact: core.liveness.last_leader_contact(),
                 allowance: core.delays.allowance(),
                 write_time,
-                log_is_behind: core.log_is_behind.swap(false, Ordering::Relaxed),
+                log_is_behind: core.succession.take_log_is_behind(),
             }
         };
-        if core.is_stopping() {
+        if core.lifecycle.is_stopping() {
             return;
         }
         let until = match timer.poll(&observed) {

@@ -14,7 +14,6 @@ use tonic::{Code, Status};
 use warren_peer::catalog::Payload;
 use warren_types::NodeId;
 
-use crate::clock;
 use crate::core::Core;
 use crate::raft::history::History;
 use crate::service::to_wire;
@@ -56,8 +55,9 @@ impl Core {
     pub(crate) async fn call(&self, to: NodeId, call: Call, body: Vec<u8>) -> Result<Payload, Status> {
         let mut client = self.peers.client(to).map_err(|error| Status::unavailable(error.to_string()))?;
         let header = Some(self.peers.header(to));
-        let has_lease = *self.lease.borrow() > clock::now();
-        let mut payload = Payload { header, body: body.into(), nonce: self.nonce, has_lease, ..Payload::default() };
+        let has_lease = self.lease.is_valid();
+        let mut payload =
+            Payload { header, body: body.into(), nonce: self.identity.nonce(), has_lease, ..Payload::default() };
         // A vote begins a term, and an election should take one round trip.
         let mut has_history = call == Call::Vote;
         loop {
@@ -82,7 +82,7 @@ impl Core {
     /// leader since its last one.
     pub(crate) fn check_history(&self, request: &Payload, term: Option<u64>) -> Result<(), Status> {
         let from = NodeId(request.header.map_or(0, |header| header.from));
-        let known = self.forks.compared.lock().get(&from).copied();
+        let known = self.formation.forks().compared.lock().get(&from).copied();
         let is_compared = known.is_some_and(|known| known.0 == request.nonce && (term.is_none() || known.1 == term));
         // Releases up to 0.4.0 send no nonce.
         if is_compared || request.nonce == 0 {
@@ -95,18 +95,18 @@ impl Core {
             postcard::from_bytes(&request.history).map_err(|error| Status::invalid_argument(error.to_string()))?;
         if self.catalog.history.lock().contradicts(&theirs) {
             if request.has_lease {
-                self.forks.is_outvoted.send_replace(true);
+                self.formation.forks().is_outvoted.send_replace(true);
             }
             return Err(Status::unavailable(format!("{} has another history of this cluster", self.config.node_name)));
         }
-        self.forks.compared.lock().insert(from, (request.nonce, term));
+        self.formation.forks().compared.lock().insert(from, (request.nonce, term));
         Ok(())
     }
 
     /// Whether a node responds, and has a history that does not contradict this one.
     pub(crate) async fn shares_history(&self, node: NodeId, history: &History) -> bool {
         let Ok(mut client) = self.peers.client(node) else { return false };
-        match timeout(TIMEOUT, client.history(to_wire(self.process, Some(self.peers.header(node))))).await {
+        match timeout(TIMEOUT, client.history(to_wire(self.process(), Some(self.peers.header(node))))).await {
             Ok(Ok(theirs)) => postcard::from_bytes(&theirs.into_inner().body).is_ok_and(|it| !history.contradicts(&it)),
             Ok(Err(status)) => status.code() == Code::Unimplemented,
             Err(_) => false,

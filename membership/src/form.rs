@@ -15,16 +15,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::BasicNode;
+use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout};
 use warren_types::{NodeId, Process};
 
 use crate::MembershipError;
+use crate::config::MembershipConfig;
 use crate::core::Core;
+use crate::forks::Forks;
 use crate::gossip::{Announcement, Roster};
 use crate::join::{adopt_cluster, random_cluster_id};
 use crate::raft_leader::Denied;
 use crate::service::to_wire;
+use crate::waiting::Waiting;
 
 /// How long a promise is valid.
 const PROMISE_TTL: Duration = Duration::from_secs(5);
@@ -33,9 +37,39 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the first seed once enough other nodes are present.
 const FIRST_SEED_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The state with which a node finds its cluster, and keeps apart from any other.
+#[derive(Default)]
+pub(crate) struct Formation {
+    promise: Mutex<Promise>,
+    waiting: Waiting,
+    forks: Forks,
+}
+
+impl Formation {
+    /// The reason why this process has not joined its cluster yet.
+    pub(crate) fn waiting(&self) -> &Waiting {
+        &self.waiting
+    }
+
+    /// The comparisons of this node's history with those of the other nodes.
+    pub(crate) fn forks(&self) -> &Forks {
+        &self.forks
+    }
+
+    /// See [`Promise::give`].
+    fn promise(&self, to: Process, own: Process) -> Result<(), Process> {
+        self.promise.lock().give(to, own)
+    }
+
+    /// See [`Promise::seal`].
+    fn seal_promise(&self, own: Process) -> bool {
+        self.promise.lock().seal(own)
+    }
+}
+
 /// The process that this node has allowed to form the cluster, and the time of that promise.
 #[derive(Debug, Default)]
-pub(crate) struct Promise {
+struct Promise {
     to: Option<(Process, Instant)>,
     /// This node has all promises and is forming the cluster. This is final.
     sealed: bool,
@@ -108,7 +142,7 @@ pub(crate) async fn step(
     roster: &Roster,
     complete: &mut Option<Instant>,
 ) -> Result<Step, MembershipError> {
-    if let Some(why) = surviving_cluster(core, roster) {
+    if let Some(why) = surviving_cluster(&core.config, roster) {
         *complete = None;
         return Ok(Step::Wait(WaitReason::Refused(why)));
     }
@@ -129,7 +163,7 @@ pub(crate) async fn step(
     let Some(chosen) = candidates.min_by_key(|seen| &seen.record.name) else {
         return Ok(Step::Wait(WaitReason::FirstSeed));
     };
-    if chosen.record.process() == core.process {
+    if chosen.record.process() == core.process() {
         return collect_promises(core, roster).await;
     }
     Ok(Step::Wait(WaitReason::Other(chosen.record.name.clone())))
@@ -144,10 +178,10 @@ fn nodes(roster: &Roster) -> BTreeMap<NodeId, &Announcement> {
 
 /// Describes a cluster that may still exist, because a founder, or a former peer of a present node, has not been seen
 /// without one.
-pub(crate) fn surviving_cluster(core: &Core, roster: &Roster) -> Option<String> {
+pub(crate) fn surviving_cluster(config: &MembershipConfig, roster: &Roster) -> Option<String> {
     let present = nodes(roster);
     let names: BTreeSet<&str> = present.values().map(|seen| seen.record.name.as_str()).collect();
-    let founders = core.config.founders.iter().map(String::as_str);
+    let founders = config.founders.iter().map(String::as_str);
     let absent: Vec<&str> = founders.filter(|founder| !names.contains(founder)).collect();
     if !absent.is_empty() {
         return Some(format!(
@@ -189,7 +223,7 @@ async fn first_seed(core: &Core, present: &BTreeMap<NodeId, &Announcement>) -> F
     let mut nodes: BTreeSet<NodeId> = addresses.iter().filter_map(at).collect();
     // A machine may resolve its own name to a loopback address, or to its address in another network than its peers'.
     let is_here = |addr: &SocketAddr| {
-        addr.port() == core.address.port()
+        addr.port() == core.address().port()
             && (addr.ip().is_loopback() || core.config.listen.ip().is_unspecified() && is_own(core, addr))
     };
     // Nodes may share the loopback range, but no other node can have the port of one that listens on all interfaces.
@@ -205,7 +239,7 @@ async fn first_seed(core: &Core, present: &BTreeMap<NodeId, &Announcement>) -> F
     if nodes.is_empty() && is_this_node {
         nodes.insert(core.node());
     }
-    let same_family = addresses.iter().filter(|addr| addr.is_ipv4() == core.address.is_ipv4());
+    let same_family = addresses.iter().filter(|addr| addr.is_ipv4() == core.address().is_ipv4());
     let (own, others): (Vec<&SocketAddr>, Vec<&SocketAddr>) = same_family.partition(|addr| is_own(core, addr));
     FirstSeed { nodes, machines: others.len() + usize::from(!own.is_empty()) }
 }
@@ -213,7 +247,7 @@ async fn first_seed(core: &Core, present: &BTreeMap<NodeId, &Announcement>) -> F
 /// Whether an address belongs to this machine. Several nodes may share the loopback range, so within that range only
 /// this node's own address counts.
 fn is_own(core: &Core, addr: &SocketAddr) -> bool {
-    *addr == core.address || (!addr.ip().is_loopback() && UdpSocket::bind((addr.ip(), 0)).is_ok())
+    *addr == core.address() || (!addr.ip().is_loopback() && UdpSocket::bind((addr.ip(), 0)).is_ok())
 }
 
 /// Describes a node that has the same name but a different data directory. Waits two detector intervals, so that a
@@ -221,18 +255,18 @@ fn is_own(core: &Core, addr: &SocketAddr) -> bool {
 fn name_conflict(core: &Core, roster: &Roster) -> Option<String> {
     let other = |seen: &&Announcement| {
         let process = seen.record.process();
-        process.node == core.node() && process.incarnation != core.process.incarnation
+        process.node == core.node() && process.incarnation != core.process().incarnation
     };
     let name_conflict = roster.values().find(other)?;
-    (core.since.elapsed() > core.config.timing.detector() * 2).then(|| same_name(core, &name_conflict.record.catalog))
+    (core.lifecycle.uptime() > core.config.timing.detector() * 2)
+        .then(|| same_name(&core.config.node_name, &name_conflict.record.catalog))
 }
 
 /// The message for a node whose name is taken.
-pub(crate) fn same_name(core: &Core, at: &dyn std::fmt::Display) -> String {
+fn same_name(name: &str, at: &dyn std::fmt::Display) -> String {
     format!(
-        "another node named `{}` is running at {at}: give each node a unique `node.name`, and restart this \
-         node with an empty data directory",
-        core.config.node_name
+        "another node named `{name}` is running at {at}: give each node a unique `node.name`, and restart this \
+         node with an empty data directory"
     )
 }
 
@@ -267,10 +301,10 @@ async fn missing(core: &Core, present: &BTreeMap<NodeId, &Announcement>, expecte
 /// Requests a promise from every other node, then forms a single-node cluster, which the others join.
 async fn collect_promises(core: &Arc<Core>, roster: &Roster) -> Result<Step, MembershipError> {
     let started = Instant::now();
-    if core.promise.lock().give(core.process, core.process).is_err() {
+    if core.formation.promise(core.process(), core.process()).is_err() {
         return Ok(Step::Wait(WaitReason::Refused("another node is about to form the cluster".to_owned())));
     }
-    for other in roster.values().filter(|seen| seen.record.process() != core.process) {
+    for other in roster.values().filter(|seen| seen.record.process() != core.process()) {
         // An older version does not support this request. It forms a cluster only if it is the first seed.
         if other.record.reads == 0 {
             continue;
@@ -283,7 +317,7 @@ async fn collect_promises(core: &Arc<Core>, roster: &Roster) -> Result<Step, Mem
         }
     }
     // This node may have promised to another candidate in the meantime.
-    if started.elapsed() > REQUEST_TIMEOUT || !core.promise.lock().seal(core.process) {
+    if started.elapsed() > REQUEST_TIMEOUT || !core.formation.seal_promise(core.process()) {
         return Ok(Step::Wait(WaitReason::Refused("another node is about to form the cluster".to_owned())));
     }
     form(core).await.map(|()| Step::Formed)
@@ -293,7 +327,7 @@ async fn request_promise(core: &Core, other: &Announcement) -> Result<(), Denied
     let node = other.record.process().node;
     core.peers.set_gossiped_address(node, other.record.catalog);
     let mut client = core.peers.client(node).map_err(|error| Denied::Unavailable(error.to_string()))?;
-    let request = to_wire(core.process, Some(core.peers.header(node)));
+    let request = to_wire(core.process(), Some(core.peers.header(node)));
     match timeout(REQUEST_TIMEOUT, client.may_form(request)).await {
         Ok(answer) => Ok(answer.map(drop)?),
         Err(_) => Err(Denied::Unavailable("no response".to_owned())),
@@ -302,7 +336,7 @@ async fn request_promise(core: &Core, other: &Announcement) -> Result<(), Denied
 
 async fn form(core: &Arc<Core>) -> Result<(), MembershipError> {
     let Some(raft) = core.raft() else { return Err(MembershipError::Stopped) };
-    let alone: BTreeMap<_, _> = [(core.node().0, BasicNode::new(core.address))].into();
+    let alone: BTreeMap<_, _> = [(core.node().0, BasicNode::new(core.address()))].into();
     raft.initialize(alone).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
     let cluster = random_cluster_id();
     tracing::info!(%cluster, "forming the cluster");
@@ -316,11 +350,11 @@ impl Core {
             return Err(Denied::Unavailable(format!("it belongs to cluster {cluster}")));
         }
         // The candidate may run an earlier release, or lack this node's announcement.
-        if let Some(why) = self.roster.get().and_then(|roster| surviving_cluster(self, &roster.borrow())) {
+        if let Some(why) = self.handles.roster().and_then(|roster| surviving_cluster(&self.config, &roster.borrow())) {
             return Err(Denied::Unavailable(why));
         }
-        self.promise.lock().give(process, self.process).map_err(|holder| {
-            Denied::Unavailable(if holder == self.process {
+        self.formation.promise(process, self.process()).map_err(|holder| {
+            Denied::Unavailable(if holder == self.process() {
                 "it is about to form the cluster itself".to_owned()
             } else {
                 "it has agreed that another node forms the cluster".to_owned()

@@ -32,6 +32,7 @@ use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::config::{MembershipConfig, TICK, Timing};
 use crate::delays::Delays;
+use crate::health::alarms::GossipedAlarm;
 use crate::usage::Usage;
 use crate::watermarks::{Start, Watermark, Watermarks};
 use records::Records;
@@ -127,7 +128,7 @@ pub(crate) struct Announcement {
     pub(crate) started: u64,
     pub(crate) record: Record,
     pub(crate) load: Load,
-    pub(crate) alarms: Vec<String>,
+    pub(crate) alarms: Vec<GossipedAlarm>,
     pub(crate) usage: Usage,
     /// Its measurements, and the nodes that it has a link to.
     pub(crate) report: Report,
@@ -136,7 +137,7 @@ pub(crate) struct Announcement {
 impl Announcement {
     /// The silence that counts as another pause of a process that is short of CPU time, and not as its death.
     fn tolerated_pause(&self) -> Duration {
-        let recurring = Duration::from_micros(self.report.scheduling.recurring);
+        let recurring = self.report.scheduling.recurring;
         if recurring < TICK { Duration::ZERO } else { (recurring * 3).min(MAX_TOLERATED_PAUSE) }
     }
 

@@ -19,6 +19,7 @@ use crate::controller::voters_wanted;
 use crate::core::Core;
 use crate::form;
 use crate::gossip::{Announcement, Roster};
+use crate::handles::Handles;
 use crate::propose::{ProposeError, REQUEST_TIMEOUT, propose_with_retries};
 use crate::raft::admission;
 use crate::raft::log::Log;
@@ -60,7 +61,7 @@ pub(crate) async fn join(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Res
         registered = register(core, damaged) => registered?,
         why = core.removed() => return Err(MembershipError::Refused(why)),
     }
-    core.waiting.end();
+    core.formation.waiting().end();
     if new {
         await_expected_nodes(core).await;
     }
@@ -78,7 +79,7 @@ async fn check_cluster_at_start(core: &Core) -> Result<(), MembershipError> {
 
 /// Waits briefly for gossip from another node, unless this node is the only seed.
 async fn await_first_peer(core: &Core, roster: &mut watch::Receiver<Arc<Roster>>) {
-    let own = core.address.to_string();
+    let own = core.address().to_string();
     if core.config.seeds.iter().any(|seed| *seed != own) {
         let has_peer = roster.wait_for(|roster| roster.len() > 1);
         // There may be no other node, or none yet.
@@ -87,8 +88,8 @@ async fn await_first_peer(core: &Core, roster: &mut watch::Receiver<Arc<Roster>>
 }
 
 /// All processes in gossip, including this one and those that the catalog does not know.
-fn gossiped(core: &Core) -> BTreeSet<Process> {
-    core.gossip().map(|gossip| gossip.roster().borrow().keys().copied().collect()).unwrap_or_default()
+fn gossiped(handles: &Handles) -> BTreeSet<Process> {
+    handles.gossip().map(|gossip| gossip.roster().borrow().keys().copied().collect()).unwrap_or_default()
 }
 
 /// The processes in gossip that belong to this node's cluster. A node with a new disk does not belong to it yet.
@@ -124,9 +125,9 @@ async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
             return Err(MembershipError::SeveralClusters { name: core.config.cluster_name.clone(), found });
         }
         if formed.is_empty() && core.config.joins_only {
-            if core.waiting.is_due() {
+            if core.formation.waiting().is_due() {
                 let seeds = core.config.seeds.join(", ");
-                core.waiting.set_reason(format!(
+                core.formation.waiting().set_reason(format!(
                     "no node of the cluster responds at {seeds}: start one, or repeat `rabbitmqctl join_cluster` if \
                      that node was reset"
                 ));
@@ -134,7 +135,9 @@ async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
         } else if formed.is_empty() {
             match form::step(core, &seen, &mut complete).await? {
                 form::Step::Formed => return Ok(()),
-                form::Step::Wait(why) if core.waiting.is_due() => core.waiting.set_reason(why.text(core, &seen).await),
+                form::Step::Wait(why) if core.formation.waiting().is_due() => {
+                    core.formation.waiting().set_reason(why.text(core, &seen).await)
+                }
                 form::Step::Wait(_) => {}
             }
         } else {
@@ -151,11 +154,11 @@ async fn form_or_join(core: &Arc<Core>) -> Result<(), MembershipError> {
                     Err(denied) => why = denied.to_string(),
                 }
             }
-            if core.waiting.is_due() {
+            if core.formation.waiting().is_due() {
                 let who =
                     seen.values().find(|seen| seen.record.cluster().is_some()).map_or("", |seen| &seen.record.name);
                 let why = if why.is_empty() { "it has no catalog leader".to_owned() } else { why };
-                core.waiting.set_reason(format!("joining the cluster of {who}: {why}"));
+                core.formation.waiting().set_reason(format!("joining the cluster of {who}: {why}"));
             }
         }
         // Retry when the roster changes, or after `RETRY_INTERVAL` at the latest.
@@ -177,9 +180,9 @@ async fn ask_to_join(core: &Core, other: &Announcement) -> Result<Result<JoinRep
     };
     let request = JoinRequest {
         header: Some(core.peers.header(node)),
-        process: Some(to_wire(core.process, None)),
+        process: Some(to_wire(core.process(), None)),
         name: core.config.node_name.clone(),
-        address: core.address.to_string(),
+        address: core.address().to_string(),
     };
     match core.delays.timeout(JOIN_TIMEOUT, client.join(request)).await {
         Ok(Ok(reply)) => Ok(Ok(reply.into_inner())),
@@ -232,10 +235,10 @@ async fn register(core: &Arc<Core>, damaged: &[(QueueId, Damage)]) -> Result<(),
             Err(ProposeError::Stopped) => return Err(MembershipError::Stopped),
             Err(ProposeError::Unavailable(why)) => {
                 check_cluster(core)?;
-                if core.waiting.is_due() {
+                if core.formation.waiting().is_due() {
                     let majority = without_majority(core, &cluster_processes(core))
                         .map(|majority| format!("{majority}. If their disks are lost, see `warren recover`"));
-                    core.waiting.set_reason(majority.unwrap_or(why));
+                    core.formation.waiting().set_reason(majority.unwrap_or(why));
                 }
             }
             Err(ProposeError::Refused(refusal)) => return Err(MembershipError::Refused(refusal.to_string())),
@@ -255,14 +258,14 @@ fn registration(core: &Core, damaged: &[(QueueId, Damage)], is_founder: bool) ->
     });
     let register = Command::Register {
         name: core.config.node_name.clone(),
-        process: core.process,
-        nonce: core.nonce,
+        process: core.process(),
+        nonce: core.identity.nonce(),
         addresses: Addresses {
             zone: core.config.zone.clone(),
             peer: core.config.peer_address.to_string(),
             amqp: core.config.amqp_address.clone(),
             http: core.config.http_address.clone(),
-            gossip: core.address.to_string(),
+            gossip: core.address().to_string(),
         },
         voter,
         damaged: damaged.to_vec(),
@@ -274,7 +277,7 @@ fn registration(core: &Core, damaged: &[(QueueId, Damage)], is_founder: bool) ->
 /// controller raises the version.
 fn first_version(core: &Core) -> Option<u32> {
     let is_new = core.catalog.state().nodes().next().is_none();
-    let readable = core.gossip()?.readable(gossiped(core).into_iter());
+    let readable = core.gossip()?.readable(gossiped(&core.handles).into_iter());
     Some(readable).filter(|readable| is_new && *readable > 0)
 }
 
@@ -305,7 +308,7 @@ fn check_cluster(core: &Core) -> Result<(), MembershipError> {
     }
     let (Some(own), Some(gossip)) = (core.peers.cluster(), core.gossip()) else { return Ok(()) };
     let roster = gossip.roster().borrow().clone();
-    let others = || roster.values().filter(|seen| seen.record.process() != core.process);
+    let others = || roster.values().filter(|seen| seen.record.process() != core.process());
     if others().any(|seen| seen.record.cluster() == Some(own)) {
         return Ok(());
     }

@@ -28,7 +28,7 @@ pub(crate) async fn stop_leading(core: &Core, wait: Duration) -> Led {
     if core.liveness.live_list().len() > 1 {
         let announced = propose::propose_with_retries(
             core,
-            vec![Command::Stop { process: core.process }],
+            vec![Command::Stop { process: core.process() }],
             Instant::now() + WRITE_TIMEOUT,
         )
         .await;
@@ -68,7 +68,7 @@ pub(crate) async fn depart(core: &Core) {
     if core.liveness.live_list().len() > 1 {
         let departed = propose::propose_with_retries(
             core,
-            vec![Command::Depart { process: core.process }],
+            vec![Command::Depart { process: core.process() }],
             Instant::now() + WRITE_TIMEOUT,
         );
         if let Err(error) = departed.await {
@@ -81,8 +81,8 @@ pub(crate) async fn depart(core: &Core) {
 /// observed that by now. In that case the Raft leader is notified, so that no catalog change waits for this node
 /// (§6.7).
 pub(crate) async fn shut_down(core: &Core) {
-    core.stopping.send_replace(true);
-    let released = !keeper::give_up(core);
+    core.lifecycle.begin_stopping();
+    let released = !core.lease.give_up();
     // This comes first, because a new leader does not know which leases were released to its predecessor.
     succession::step_down(core).await;
     if released {
@@ -106,12 +106,12 @@ pub(crate) async fn shut_down(core: &Core) {
 /// node's lease as usual (§6.7), because only the shard knows whether a predecessor's lease may still be valid.
 async fn hand_over(core: &Core) {
     let deadline = Instant::now() + WRITE_TIMEOUT;
-    let live: BTreeSet<Process> = core.liveness.live_list().into_iter().filter(|p| *p != core.process).collect();
+    let live: BTreeSet<Process> = core.liveness.live_list().into_iter().filter(|p| *p != core.process()).collect();
     let commands: Vec<Command> = {
         let state = core.catalog.state();
         let led = state
             .queues()
-            .filter(|(_, queue)| queue.assignment.leader == Some(core.process) && queue.assignment.isr.len() > 1);
+            .filter(|(_, queue)| queue.assignment.leader == Some(core.process()) && queue.assignment.isr.len() > 1);
         led.map(|(id, queue)| Command::Handover {
             queue: id,
             epoch: queue.assignment.epoch,

@@ -1,5 +1,6 @@
 //! Cluster membership: which nodes belong to the cluster, which are alive, and the catalog that they agree on.
 //!
+//! * `core.rs`: the parts that all tasks share, among them `identity.rs`, `lifecycle.rs` and `handles.rs`.
 //! * `raft/`: replicates the catalog, whose state machine is [`warren_catalog`].
 //! * `gossip.rs`, `liveness.rs`: failure detection. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6). `elections.rs`: elections of the
@@ -35,10 +36,13 @@ mod error;
 mod forks;
 mod form;
 mod gossip;
+mod handles;
 mod health;
+mod identity;
 mod join;
 mod lease;
 mod leave;
+mod lifecycle;
 mod liveness;
 mod peers;
 mod probe;
@@ -67,7 +71,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLockReadGuard};
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use warren_catalog::balance::Conditions;
@@ -77,7 +81,6 @@ use warren_store::{ClusterId, Database};
 use warren_types::{Damage, Moment, NodeId, Process, QueueId};
 
 use crate::core::Core;
-use crate::propose::Proposal;
 use crate::raft::watched::Watch;
 use crate::start::Prepared;
 
@@ -146,7 +149,7 @@ impl Membership {
     pub fn open(config: MembershipConfig, database: Arc<Database>) -> Result<Self, MembershipError> {
         let (core, prepared) = start::prepare(config, database)?;
         // Created last: an error above would drop it inside the caller's runtime, which panics.
-        let runtime = runtime::build().map_err(|error| MembershipError::Listen { address: core.address, error })?;
+        let runtime = runtime::build().map_err(|error| MembershipError::Listen { address: core.address(), error })?;
         Ok(Self::new(core, prepared, runtime.handle().clone(), Some(runtime)))
     }
 
@@ -209,13 +212,13 @@ impl Membership {
     /// This process.
     #[must_use]
     pub fn process(&self) -> Process {
-        self.inner.core.process
+        self.inner.core.process()
     }
 
     /// The address at which other nodes reach this node's gossip and catalog.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.inner.core.address
+        self.inner.core.address()
     }
 
     /// The cluster that this node belongs to, if any yet.
@@ -251,7 +254,7 @@ impl Membership {
     /// Waits until this node has applied all changes that were committed before the call, and has notified its observer.
     /// Returns `false` if the Raft leader does not confirm that in time. Requires catalog version 9.
     pub async fn try_catch_up(&self) -> bool {
-        self.inner.core.readers.catch_up().await
+        self.inner.core.proposals.readers().catch_up().await
     }
 
     /// Proposes a command. Returns when every lease holder has applied it (§6.7), and this node has applied it and
@@ -278,11 +281,9 @@ impl Membership {
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, ProposeError> {
-        let (answer, answered) = oneshot::channel();
-        let deadline = Instant::now() + self.inner.core.config.timing.propose;
-        let proposal = Proposal { command, deadline, answer };
-        self.inner.core.proposals.send(proposal).await.map_err(|_| ProposeError::Stopped)?;
-        answered.await.unwrap_or(Err(ProposeError::Stopped))
+        let core = &self.inner.core;
+        let deadline = Instant::now() + core.config.timing.propose;
+        core.proposals.submit(command, deadline).await
     }
 
     /// The command in a form that all nodes can read, since they may run different versions.
@@ -322,13 +323,13 @@ impl Membership {
     /// The expiry of this node's lease (§6.7); `Moment(0)` if it has none.
     #[must_use]
     pub fn lease(&self) -> watch::Receiver<Moment> {
-        self.inner.core.lease.subscribe()
+        self.inner.core.lease.watch_end()
     }
 
     /// Waits for a lease that is requested after this call. The node has then applied all earlier changes (§6.7).
     pub fn next_renewal(&self) -> impl Future<Output = ()> + Send + use<> {
         let now = clock::now();
-        let mut start = self.inner.core.lease_start.subscribe();
+        let mut start = self.inner.core.lease.watch_start();
         async move {
             // This fails only when the node stops.
             let _ = start.wait_for(|start| *start >= Some(now)).await;
@@ -350,7 +351,7 @@ impl Membership {
     /// The end of this node's last lease, if it has none now.
     #[must_use]
     pub fn expired_lease(&self) -> Option<Moment> {
-        Some(*self.inner.core.lease.borrow()).filter(|until| *until <= clock::now())
+        Some(self.inner.core.lease.end()).filter(|until| *until <= clock::now())
     }
 
     /// The alarm for a system clock that the other nodes contradict (§6.12).
@@ -372,7 +373,7 @@ impl Membership {
         let is_excluded = {
             let state = core.catalog.state();
             // A primary that could not be replaced serves its clients alone.
-            state.impairments().get(&core.process).is_some_and(|impairment| !impairment.is_serving())
+            state.impairments().get(&core.process()).is_some_and(|impairment| !impairment.is_serving())
                 && state.groups().all(|(_, _, primary)| primary != core.node())
         };
         is_excluded.then(|| core.own_faults().unwrap_or_else(|| "the other nodes cannot reach this node".to_owned()))
@@ -417,7 +418,7 @@ impl Membership {
     /// The catalog's Raft group; `None` while this node knows no leader.
     #[must_use]
     pub fn quorum(&self) -> Option<Quorum> {
-        view::quorum(&self.inner.core)
+        view::quorum(&self.inner.core.handles)
     }
 
     /// The advertised addresses of the live nodes that have this listener, ordered by node.
@@ -478,12 +479,12 @@ impl Membership {
     /// Publishes the nodes to which this node has a working replication link (§6.13).
     pub fn set_links(&self, links: BTreeSet<NodeId>) {
         let core = self.inner.core.clone();
-        *core.links.lock() = Some(links);
+        core.health.set_links(links);
         core.review_links();
         self.inner.handle.spawn(async move {
             if let Some(gossip) = core.gossip() {
                 // Read the current value, because these tasks may run out of order.
-                let links = core.links.lock().clone().unwrap_or_default();
+                let links = core.health.links().unwrap_or_default();
                 gossip.set_links(&links).await;
             }
         });
@@ -533,7 +534,7 @@ impl Membership {
     /// Gives up this node's lease permanently: [`Membership::lease`] is `Moment(0)` from then on. Call
     /// [`Membership::shutdown`] once the shards have observed that.
     pub fn give_up_lease(&self) {
-        lease::keeper::give_up(&self.inner.core);
+        self.inner.core.lease.give_up();
     }
 
     /// Shuts down gracefully: hands the remaining queues to in-sync mirrors, notifies the other nodes, and stops. If

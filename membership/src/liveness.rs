@@ -242,7 +242,7 @@ enum PortFailure {
 async fn probe_port(core: &Core, node: NodeId) -> Option<PortFailure> {
     let Some(address) = core.peers.address(node) else { return Some(PortFailure::Silent) };
     let (round_trip, is_path_faulty) = match core.own_report().paths.get(&node) {
-        Some(Path::RoundTrip(micros)) => (Duration::from_micros(*micros), false),
+        Some(Path::RoundTrip(round_trip)) => (*round_trip, false),
         None | Some(Path::Refused) => (Duration::ZERO, false),
         Some(_) => (Duration::ZERO, !core.health.latest().assessment.findings.is_empty()),
     };
@@ -308,7 +308,7 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     let mut ours: Vec<_> = roster.values().filter(|seen| own.is_some() && seen.record.cluster() == own).collect();
     // If a node has several processes, the address of the latest one counts.
     ours.sort_by_key(|seen| seen.started);
-    let mut seen_live = BTreeSet::from([core.process]);
+    let mut seen_live = BTreeSet::from([core.process()]);
     for seen in ours {
         let process = seen.record.process();
         if process.node != core.node() {
@@ -321,7 +321,7 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     let mut links = Vec::new();
     {
         let state = core.catalog.state();
-        seen_live.retain(|process| *process == core.process || state.is_registered(process));
+        seen_live.retain(|process| *process == core.process() || state.is_registered(process));
         for node in state.nodes().filter(|node| node.id() != core.node()) {
             let address = last_links.get(&node.id()).copied().or_else(|| node.addresses.peer.parse().ok());
             links.extend(address.map(|address| (node.id(), address)));
@@ -332,7 +332,7 @@ fn refresh(core: &Core, roster: &Roster, last_links: &mut BTreeMap<NodeId, Socke
     }
     let mut serving = seen_live.clone();
     for (process, _) in core.catalog.state().impairments().iter().filter(|(_, impairment)| !impairment.is_serving()) {
-        serving.retain(|other| other != process || *other == core.process);
+        serving.retain(|other| other != process || *other == core.process());
     }
     core.liveness.serving.send_if_modified(|current| replace(current, serving));
     let has_changed = core.liveness.live.send_if_modified(|live| replace(live, seen_live));

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
-use warren_peer::catalog::Header;
 use warren_peer::catalog::catalog_client::CatalogClient;
+use warren_peer::catalog::{Header, Payload};
 use warren_store::ClusterId;
 use warren_trust::{TcpTimeouts, Trust, dialer_with};
 use warren_types::NodeId;
@@ -70,6 +70,11 @@ impl Peers {
     /// The header of every call.
     pub(crate) fn header(&self, to: NodeId) -> Header {
         Header { cluster: self.cluster.load(Ordering::Acquire), from: self.me.0, to: to.0 }
+    }
+
+    /// A request without a body.
+    pub(crate) fn request_to(&self, node: NodeId) -> Payload {
+        Payload { header: Some(self.header(node)), ..Payload::default() }
     }
 
     /// Records the address at which a node joined.

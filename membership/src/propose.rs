@@ -19,8 +19,9 @@ use warren_types::NodeId;
 
 use crate::core::Core;
 use crate::forks::Call;
-use crate::raft::{Batch, LogId, Outcomes, Raft};
+use crate::raft::{Batch, LogId, Outcomes};
 use crate::raft_leader::{Denied, stopped};
+use crate::read_index::Readers;
 
 /// The maximum number of commands in one batch.
 const MAX_BATCH: usize = 512;
@@ -32,11 +33,9 @@ const LINGER: Duration = Duration::from_millis(5);
 /// The maximum number of entries in progress in Raft: one is written while the next one accumulates.
 const MAX_WRITES_IN_FLIGHT: usize = 2;
 /// The capacity of the proposal queue. Callers wait when it is full.
-pub(crate) const QUEUE_CAPACITY: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// The retry delay. A change of leader ends it early.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long a batch waits for the response of a leader that has been replaced.
-const LAST_RESPONSE: Duration = Duration::from_millis(500);
 /// The timeout for one batch. The leader responds when all lease holders have applied it, which takes no longer than a
 /// lease.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,17 +58,59 @@ pub enum ProposeError {
     Stopped,
 }
 
+/// The queues through which this node's callers write to the catalog and wait for current reads.
+pub(crate) struct Proposals {
+    to_forward: mpsc::Sender<Proposal>,
+    to_write: mpsc::Sender<Write>,
+    readers: Readers,
+}
+
+/// The receiving ends of [`Proposals`].
+pub(crate) struct Inboxes {
+    /// For [`forward`].
+    pub(crate) proposals: mpsc::Receiver<Proposal>,
+    /// For [`write()`].
+    pub(crate) writes: mpsc::Receiver<Write>,
+}
+
+impl Proposals {
+    pub(crate) fn new() -> (Self, Inboxes) {
+        let (to_forward, proposals) = mpsc::channel(QUEUE_CAPACITY);
+        let (to_write, writes) = mpsc::channel(QUEUE_CAPACITY);
+        (Self { to_forward, to_write, readers: Readers::default() }, Inboxes { proposals, writes })
+    }
+
+    /// Queues a command for the leader, and waits for its outcome.
+    pub(crate) async fn submit(&self, command: Command, deadline: Instant) -> Result<Outcome, ProposeError> {
+        let (answer, answered) = oneshot::channel();
+        let proposal = Proposal { command, deadline, answer };
+        self.to_forward.send(proposal).await.map_err(|_| ProposeError::Stopped)?;
+        answered.await.unwrap_or(Err(ProposeError::Stopped))
+    }
+
+    /// Queues a batch for this node's own Raft log, and waits until it is committed and applied here.
+    pub(crate) async fn write(&self, commands: Vec<Command>) -> Result<Written, Denied> {
+        let (answer, written) = oneshot::channel();
+        self.to_write.send(Write { commands, answer }).await.map_err(|_| stopped())?;
+        written.await.map_err(|_| stopped())?
+    }
+
+    pub(crate) fn readers(&self) -> &Readers {
+        &self.readers
+    }
+}
+
 /// A command, and the channel for its outcome.
 pub(crate) struct Proposal {
-    pub(crate) command: Command,
-    pub(crate) deadline: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Outcome, ProposeError>>,
+    command: Command,
+    deadline: Instant,
+    answer: oneshot::Sender<Result<Outcome, ProposeError>>,
 }
 
 /// A batch for the leader to write.
 pub(crate) struct Write {
-    pub(crate) commands: Vec<Command>,
-    pub(crate) answer: oneshot::Sender<Result<Written, Denied>>,
+    commands: Vec<Command>,
+    answer: oneshot::Sender<Result<Written, Denied>>,
 }
 
 /// A batch that was committed and applied here.
@@ -106,7 +147,7 @@ pub(crate) async fn forward(core: Arc<Core>, mut inbox: mpsc::Receiver<Proposal>
             in_flight.first().copied().unwrap_or(first)
         };
         let submitted = tokio::spawn(async move {
-            submit_batch(&core, batch, ProposalId { process: core.process, number: first, floor }).await;
+            submit_batch(&core, batch, ProposalId { process: core.process(), number: first, floor }).await;
             in_flight.lock().remove(&first);
             drop(permit);
         });
@@ -126,7 +167,7 @@ async fn submit_batch(core: &Core, batch: Vec<Proposal>, first: ProposalId) {
     let result = match propose_with_retries(core, commands, deadline).await {
         // The caller expects to read its write on this node. But the leader waits only for lease holders, and this node
         // may have lost its lease.
-        Ok(answered) => match core.delays.timeout_at(deadline, core.await_applied(answered.index)).await {
+        Ok(answered) => match core.delays.timeout_at(deadline, core.catalog.await_applied(answered.index)).await {
             Ok(()) => Ok(answered.outcomes),
             Err(_) => Err(ProposeError::Unavailable(
                 "the change is committed, but this node has not applied it yet".to_owned(),
@@ -166,7 +207,7 @@ pub(crate) async fn propose_with_retries(
             return Err(ProposeError::Unavailable(denied.to_string()));
         }
         warren_replication::rare::reached("catalog-proposal-is-repeated");
-        core.await_leader_change(RETRY_DELAY).await;
+        core.handles.await_leader_change(RETRY_DELAY).await;
     }
 }
 
@@ -192,7 +233,7 @@ async fn attempt(core: &Core, commands: &[Command], deadline: Instant) -> Result
             let leader = core.catalog.state().name_of(leader);
             Err(Denied::Unavailable(format!("no response from the leader, {leader}")))
         }),
-        () = core.await_successor(leader) => Err(Denied::NotLeader),
+        () = core.handles.await_successor(leader) => Err(Denied::NotLeader),
     }
 }
 
@@ -202,40 +243,6 @@ impl Core {
         let answer = self.call(leader, Call::Propose, body).await?;
         let outcomes = postcard::from_bytes(&answer.body).map_err(|error| Denied::Unavailable(error.to_string()))?;
         Ok(BatchResponse { outcomes, index: answer.index })
-    }
-
-    /// Waits until this node has applied the catalog up to an index.
-    pub(crate) async fn await_applied(&self, index: u64) {
-        // This fails only when the node stops.
-        let _ = self.catalog.applied().wait_for(|applied| *applied >= index).await;
-    }
-
-    /// Waits until another node leads, and the former leader has had time for a last response. A frozen one keeps its
-    /// connections open.
-    async fn await_successor(&self, leader: NodeId) {
-        if let Some(mut metrics) = self.raft().map(Raft::server_metrics) {
-            // This fails only when the node stops.
-            let _ = metrics.wait_for(|it| it.current_leader.is_some_and(|current| current != leader.0)).await;
-        }
-        tokio::time::sleep(LAST_RESPONSE).await;
-    }
-
-    /// Waits until the leader changes, or for `at_most`.
-    pub(crate) async fn await_leader_change(&self, at_most: Duration) {
-        let Some(raft) = self.raft() else {
-            tokio::time::sleep(at_most).await;
-            return;
-        };
-        let mut metrics = raft.server_metrics();
-        let before = metrics.borrow_and_update().current_leader;
-        let moved = async {
-            if metrics.wait_for(|metrics| metrics.current_leader != before).await.is_err() {
-                // Raft has stopped. Returning early would make the caller retry in a busy loop.
-                std::future::pending::<()>().await;
-            }
-        };
-        // The caller retries in either case.
-        let _ = tokio::time::timeout(at_most, moved).await;
     }
 }
 
@@ -265,7 +272,7 @@ pub(crate) async fn forget(core: &Core, node: NodeId, force: bool, deadline: Ins
             Err(denied) if Instant::now() + RETRY_DELAY >= deadline => {
                 return Err(ProposeError::Unavailable(denied.to_string()));
             }
-            Err(_) => core.await_leader_change(RETRY_DELAY).await,
+            Err(_) => core.handles.await_leader_change(RETRY_DELAY).await,
         }
     }
 }
@@ -289,7 +296,7 @@ pub(crate) async fn write(core: Arc<Core>, mut inbox: mpsc::Receiver<Write>) {
             deny(waiters, &Denied::NotLeader);
             continue;
         };
-        let _guard = core.append_lock.lock().await;
+        let _guard = core.succession.lock_appends().await;
         match raft.client_write_ff(Batch(commands)).await {
             Ok(receiver) => {
                 let core = core.clone();
@@ -298,7 +305,7 @@ pub(crate) async fn write(core: Arc<Core>, mut inbox: mpsc::Receiver<Write>) {
                         let applied = receiver.await.map_err(|_| stopped())?;
                         applied.map_err(|error| Denied::from(openraft::error::RaftError::APIError(error)))
                     };
-                    match core.until_deposed(result).await {
+                    match core.handles.until_deposed(result).await {
                         Ok(response) => distribute_outcomes(waiters, response.log_id, response.data),
                         Err(denied) => deny(waiters, &denied),
                     }

@@ -1,12 +1,10 @@
 //! The requests that the Raft leader handles for all nodes: catalog writes, lease grants, and the addition and removal
 //! of nodes. A node that is not the leader rejects them. `service.rs` exposes them over the network.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers};
-use tokio::sync::oneshot;
 use tonic::{Code, Status};
 use warren_catalog::Command;
 use warren_store::ClusterId;
@@ -14,8 +12,9 @@ use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;
+use crate::handles::Handles;
 use crate::lease::rounds;
-use crate::propose::{Write, Written};
+use crate::propose::Written;
 use crate::raft::{Outcomes, Raft};
 use crate::runtime::unblocked;
 
@@ -66,32 +65,7 @@ impl From<RaftError<u64, ClientWriteError<u64, BasicNode>>> for Denied {
     }
 }
 
-impl Core {
-    /// Writes commands to the catalog, in one Raft entry with others that arrive at the same time. Returns
-    /// when every node that holds a lease has applied them (§6.7).
-    pub(crate) async fn write(&self, commands: Vec<Command>) -> Result<Written, Denied> {
-        let written = self.commit(commands).await?;
-        self.applied_by_holders(written.log_id.index).await;
-        Ok(written)
-    }
-
-    /// Like [`Self::write`], but returns as soon as this node has applied the commands.
-    pub(crate) async fn commit(&self, commands: Vec<Command>) -> Result<Written, Denied> {
-        if self.leading().is_none() {
-            return Err(Denied::NotLeader);
-        }
-        let (answer, written) = oneshot::channel();
-        self.writes.send(Write { commands, answer }).await.map_err(|_| stopped())?;
-        let written = written.await.map_err(|_| stopped())??;
-        // Before any write is acknowledged in a new term, the table must record that leases of earlier terms may still
-        // be valid.
-        self.leases.change(|table| {
-            table.begin_term(written.log_id.leader_id.term, clock::now());
-            table.applied(self.process, written.log_id.index);
-        });
-        Ok(written)
-    }
-
+impl Handles {
     /// Waits for the result of a write to Raft's log, but not for long after this node's term as the leader has ended.
     /// openraft never answers if a snapshot of the next leader replaces the entry.
     pub(crate) async fn until_deposed<T, E: Into<Denied>>(
@@ -110,9 +84,43 @@ impl Core {
         }
     }
 
+    /// An index at or above all that were committed before the call. A majority confirms that this node still leads.
+    pub(crate) async fn read_index(&self) -> Result<u64, Denied> {
+        match self.raft().ok_or(Denied::NotLeader)?.get_read_log_id().await {
+            Ok((read, _)) => Ok(read.map_or(0, |id| id.index)),
+            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(Denied::NotLeader),
+            Err(other) => Err(Denied::Unavailable(other.to_string())),
+        }
+    }
+}
+
+impl Core {
+    /// Writes commands to the catalog, in one Raft entry with others that arrive at the same time. Returns
+    /// when every node that holds a lease has applied them (§6.7).
+    pub(crate) async fn write(&self, commands: Vec<Command>) -> Result<Written, Denied> {
+        let written = self.commit(commands).await?;
+        self.applied_by_holders(written.log_id.index).await;
+        Ok(written)
+    }
+
+    /// Like [`Self::write`], but returns as soon as this node has applied the commands.
+    pub(crate) async fn commit(&self, commands: Vec<Command>) -> Result<Written, Denied> {
+        if self.leading().is_none() {
+            return Err(Denied::NotLeader);
+        }
+        let written = self.proposals.write(commands).await?;
+        // Before any write is acknowledged in a new term, the table must record that leases of earlier terms may still
+        // be valid.
+        self.grants.change(|table| {
+            table.begin_term(written.log_id.leader_id.term, clock::now());
+            table.applied(self.process(), written.log_id.index);
+        });
+        Ok(written)
+    }
+
     /// Waits until every node that may hold a lease has applied the log up to this index.
     async fn applied_by_holders(&self, index: u64) {
-        let mut changes = self.leases.subscribe();
+        let mut changes = self.grants.subscribe();
         loop {
             changes.borrow_and_update();
             let blocked = {
@@ -120,7 +128,7 @@ impl Core {
                 let nodes = state.nodes().map(|node| (node.process.member(), Some(node.process.boot)));
                 let disks = nodes.chain(state.retired().map(|disk| (disk, None)));
                 let extension = state.lease_extension().awaited;
-                self.leases.read(|table| table.blocked(index, clock::now(), extension, disks))
+                self.grants.read(|table| table.blocked(index, clock::now(), extension, disks))
             };
             let Some(end) = blocked else { return };
             tokio::select! {
@@ -142,36 +150,31 @@ impl Core {
                     state.name_of(process.node)
                 )));
             }
-            self.leases.change(|table| {
+            self.grants.change(|table| {
                 table.begin_term(term, clock::now());
                 table.applied(process, applied);
                 table.request(process, clock::now())
             })
         };
         let period = self.config.timing.renewal();
-        let confirmed = self.rounds.join(rounds::delay(period, clock::since_tick(period)), self.read_index()).await;
-        self.leases.change(|table| match confirmed {
+        let confirmed = self
+            .grants
+            .rounds()
+            .join(rounds::delay(period, clock::since_tick(period)), self.handles.read_index())
+            .await;
+        self.grants.change(|table| match confirmed {
             Ok(read) => table.confirm(grant, read),
             Err(_) => table.refuse(grant),
         });
         confirmed
     }
 
-    /// An index at or above all that were committed before the call. A majority confirms that this node still leads.
-    pub(crate) async fn read_index(&self) -> Result<u64, Denied> {
-        match self.raft().ok_or(Denied::NotLeader)?.get_read_log_id().await {
-            Ok((read, _)) => Ok(read.map_or(0, |id| id.index)),
-            Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(Denied::NotLeader),
-            Err(other) => Err(Denied::Unavailable(other.to_string())),
-        }
-    }
-
     /// Records a process's applied index.
     pub(crate) fn record_applied(&self, process: Process, applied: u64) -> Result<(), Denied> {
         self.leading().ok_or(Denied::NotLeader)?;
         let state = self.catalog.state();
-        if state.is_registered(&process) && self.leases.read(|table| table.lacks(process, applied)) {
-            self.leases.change(|table| table.applied(process, applied));
+        if state.is_registered(&process) && self.grants.read(|table| table.lacks(process, applied)) {
+            self.grants.change(|table| table.applied(process, applied));
         }
         Ok(())
     }
@@ -181,7 +184,7 @@ impl Core {
         self.leading().ok_or(Denied::NotLeader)?;
         let state = self.catalog.state();
         if state.is_registered(&process) {
-            self.leases.change(|table| table.release(process));
+            self.grants.change(|table| table.release(process));
         }
         Ok(())
     }
@@ -193,7 +196,7 @@ impl Core {
         let raft = self.raft().ok_or(Denied::NotLeader)?;
         let cluster = self.peers.cluster().ok_or_else(|| Denied::Unavailable("not in a cluster yet".to_owned()))?;
         // The cluster may end with this node, and would leave the new member without a voter.
-        if self.is_resigning.load(Relaxed) {
+        if self.lifecycle.is_resigning() {
             return Err(Denied::Unavailable("its catalog leader is being reset".to_owned()));
         }
         if warren_store::node_id(name) != process.node {
@@ -212,7 +215,7 @@ impl Core {
             )));
         }
         self.check_release(process, name)?;
-        let _guard = self.membership_lock.lock().await;
+        let _guard = self.handles.lock_members().await;
         let membership = raft.server_metrics().borrow().membership_config.clone();
         let id = process.node.0;
         if membership.nodes().any(|(member, _)| *member == id) {
@@ -223,12 +226,16 @@ impl Core {
                 if voters.len() == 1 {
                     return Err(Denied::Refused("the only voter of the catalog cannot lose its disk".to_owned()));
                 }
-                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false)).await?;
+                self.handles
+                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false))
+                    .await?;
             } else {
-                self.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false)).await?;
+                self.handles
+                    .until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false))
+                    .await?;
             }
         }
-        let added = self.until_deposed(raft.add_learner(id, BasicNode::new(address), false)).await?;
+        let added = self.handles.until_deposed(raft.add_learner(id, BasicNode::new(address), false)).await?;
         tracing::info!(node = name, %address, "a node is joining the cluster");
         Ok((cluster, added.log_id.index))
     }
@@ -252,7 +259,7 @@ impl Core {
     /// It already belongs to the cluster then, and does not repeat its join request.
     pub(crate) async fn readmit(&self) -> Result<(), Denied> {
         let Some((raft, gossip)) = self.raft().zip(self.gossip()) else { return Ok(()) };
-        let Ok(_guard) = self.membership_lock.try_lock() else { return Ok(()) };
+        let Some(_guard) = self.handles.try_lock_members() else { return Ok(()) };
         let membership = raft.server_metrics().borrow().membership_config.clone();
         let roster = gossip.roster().borrow().clone();
         let dropped = roster.values().map(|seen| &seen.record).find(|record| {
@@ -262,7 +269,7 @@ impl Core {
                 && self.catalog.state().retired().all(|disk| disk != record.process().member())
         });
         if let Some(record) = dropped {
-            self.until_deposed(raft.add_learner(record.node, BasicNode::new(record.catalog), false)).await?;
+            self.handles.until_deposed(raft.add_learner(record.node, BasicNode::new(record.catalog), false)).await?;
             tracing::info!(node = record.name, address = %record.catalog, "a node is joining the cluster");
         }
         Ok(())
@@ -306,30 +313,36 @@ impl Core {
         let forget = Command::Forget { node, live, force };
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
         let extension = self.catalog.state().lease_extension().awaited;
-        if disk.is_some_and(|disk| self.leases.read(|table| table.holds(disk, clock::now(), extension))) {
+        if disk.is_some_and(|disk| self.grants.read(|table| table.holds(disk, clock::now(), extension))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }
         // Operators may stop another node as soon as the catalog shows the removal. A decommissioned catalog leader is
         // still a voter, so demote it first; otherwise the majority could be lost.
         // The same holds for a node that resigns, which cannot restart once it is forgotten.
-        let is_present = self.roster.get().is_some_and(|roster| roster.borrow().keys().any(|it| it.node == node));
+        let is_present = self.handles.roster().is_some_and(|roster| roster.borrow().keys().any(|it| it.node == node));
         let resigns = is_present && unblocked(|| self.catalog.state().clone().apply(&forget).0.is_ok());
         if resigns || self.catalog.state().balancing().is_dismissed(node) {
-            let _guard = self.membership_lock.lock().await;
+            let _guard = self.handles.lock_members().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
                 self.check_majority_without(raft, node)?;
-                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true)).await?;
+                self.handles
+                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true))
+                    .await?;
             }
         }
         // The catalog refuses if the node has the last copy of a queue. The node then also stays in Raft.
         let outcomes = self.write(vec![forget]).await?.outcomes;
         if outcomes.iter().all(Result::is_ok) {
-            let _guard = self.membership_lock.lock().await;
+            let _guard = self.handles.lock_members().await;
             let membership = raft.server_metrics().borrow().membership_config.clone();
             if membership.voter_ids().any(|voter| voter == node.0) {
-                self.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false)).await?;
+                self.handles
+                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false))
+                    .await?;
             } else if membership.nodes().any(|(member, _)| *member == node.0) {
-                self.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), false)).await?;
+                self.handles
+                    .until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), false))
+                    .await?;
             }
         }
         Ok(outcomes)

@@ -32,11 +32,12 @@ impl Readers {
     }
 }
 
-/// Serves [`Core::readers`]. A failed request is not repeated, because its callers have another way to read.
+/// Serves the [`Readers`]. A failed request is not repeated, because its callers have another way to read.
 pub(crate) async fn serve(core: Arc<Core>) {
+    let readers = core.proposals.readers();
     loop {
-        core.readers.arrived.notified().await;
-        let waiting = std::mem::take(&mut *core.readers.waiting.lock());
+        readers.arrived.notified().await;
+        let waiting = std::mem::take(&mut *readers.waiting.lock());
         if !waiting.is_empty() && matches!(timeout(TIMEOUT, request(&core)).await, Ok(Ok(()))) {
             waiting.into_iter().for_each(|done| _ = done.send(()));
         }
@@ -46,11 +47,11 @@ pub(crate) async fn serve(core: Arc<Core>) {
 async fn request(core: &Core) -> Result<(), Denied> {
     let leader = core.leader().ok_or(Denied::NotLeader)?;
     let index = if leader == core.node() {
-        core.read_index().await?
+        core.handles.read_index().await?
     } else {
         let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
-        client.read_index(to_wire(core.process, Some(core.peers.header(leader)))).await?.into_inner().read_index
+        client.read_index(to_wire(core.process(), Some(core.peers.header(leader)))).await?.into_inner().read_index
     };
-    core.await_applied(index).await;
+    core.catalog.await_applied(index).await;
     Ok(())
 }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
@@ -40,7 +39,7 @@ pub enum ResignError {
 
 /// Returns once the node is the only member, or the cluster has confirmed that it is none.
 pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) -> Result<(), ResignError> {
-    core.is_resigning.store(true, Relaxed);
+    core.lifecycle.begin_resigning();
     let resigned = timeout_at(deadline, async {
         start::vote(&core, prepared).await?;
         resign(&core).await
@@ -49,7 +48,7 @@ pub(crate) async fn run(core: Arc<Core>, prepared: Prepared, deadline: Instant) 
         let missing = waiting::without_majority(&core, &join::cluster_processes(&core));
         Err(ResignError::NoMajority(missing.or_else(|| core.waits_for()).unwrap_or_else(|| "no response".to_owned())))
     });
-    core.stopping.send_replace(true);
+    core.lifecycle.begin_stopping();
     if let Some((gossip, raft)) = core.gossip().zip(core.raft()) {
         gossip.update_record(|record| record.leaving = true).await;
         // The log is already durable.
@@ -65,7 +64,7 @@ async fn resign(core: &Core) -> Result<(), ResignError> {
     // The evidence is that a catalog lists this disk as retired, which is permanent. The node may also become the only
     // member meanwhile, because the others resign at the same time.
     while !join::is_only_member(core).await
-        && core.check_member(core.process).is_ok()
+        && core.catalog.check_member(core.process()).is_ok()
         && core.ask_about_removal().await.is_none()
     {
         let is_last_voter = is_only_voter(core);
@@ -102,14 +101,14 @@ async fn resolve_learners(core: &Core) -> Result<(), Denied> {
     // An outdated catalog could show the earlier removal of a node that has joined again.
     raft.ensure_linearizable().await.map_err(|error| Denied::Unavailable(error.to_string()))?;
     controller::adjust_voters(core).await?;
-    let _guard = core.membership_lock.lock().await;
+    let _guard = core.handles.lock_members().await;
     let membership = raft.server_metrics().borrow().membership_config.clone();
     let present: BTreeSet<NodeId> = join::cluster_processes(core).iter().map(|process| process.node).collect();
     let learners = membership.membership().learner_ids();
     let removed: BTreeSet<u64> =
-        learners.filter(|id| core.is_forgotten(NodeId(*id)) && !present.contains(&NodeId(*id))).collect();
+        learners.filter(|id| core.catalog.is_forgotten(NodeId(*id)) && !present.contains(&NodeId(*id))).collect();
     if !removed.is_empty() {
-        core.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes(removed), false)).await?;
+        core.handles.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes(removed), false)).await?;
     }
     Ok(())
 }

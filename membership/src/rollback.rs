@@ -44,7 +44,7 @@ pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Waterm
     if core.peers.cluster().is_none() {
         return Ok(());
     }
-    let own = core.address.to_string();
+    let own = core.address().to_string();
     if core.config.seeds.iter().any(|seed| *seed != own) {
         let mut roster = gossip.roster();
         // Any node may have a higher watermark for this disk. A node that is still missing after the timeout is down.
@@ -52,11 +52,12 @@ pub(crate) async fn check_disk(core: &Core, gossip: &Gossip, remembered: &Waterm
         let _ =
             timeout(core.config.timing.gossip * DISCOVERY_ROUNDS, roster.wait_for(|roster| roster.len() >= all)).await;
     }
-    let (last, watermark) = gossip.watermarks(core.peers.cluster()).await.of(core.process.member()).unwrap_or_default();
+    let (last, watermark) =
+        gossip.watermarks(core.peers.cluster()).await.of(core.process().member()).unwrap_or_default();
     match core.database.check_age(watermark) {
         Ok(()) if gossip.knows_newer_disk().await => reset_disk(core, gossip, NEWER_STATE).await,
         // The other nodes know neither this boot nor a later one.
-        Ok(()) if last < core.process.boot => {
+        Ok(()) if last < core.process().boot => {
             await_newer_disks(core, gossip, remembered).await;
             Ok(())
         }
@@ -86,7 +87,7 @@ pub(crate) async fn forget_earlier_starts(core: &Core) {
     // Not awaited, because the disk may stall. The starts of an intact disk prove nothing against it.
     tokio::task::spawn_blocking(move || drop(watermarks::clear_starts(&database)));
     if let Some(gossip) = core.gossip() {
-        gossip.update_record(|record| record.starts.retain(|start| start.boot == core.process.boot)).await;
+        gossip.update_record(|record| record.starts.retain(|start| start.boot == core.process().boot)).await;
     }
 }
 
@@ -112,8 +113,8 @@ async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Watermarks
         if active.is_empty() && (outdated.is_empty() || Instant::now() >= deadline) {
             break;
         }
-        if !active.is_empty() && core.waiting.is_due() {
-            core.waiting.set_reason(format!(
+        if !active.is_empty() && core.formation.waiting().is_due() {
+            core.formation.waiting().set_reason(format!(
                 "the data directories of {} were rolled back, and this node's data is newer: joining them \
                  would discard the data that only this node has. To keep this node's data, stop the other \
                  nodes and run `warren recover` here; to keep theirs, empty this node's data directory",
@@ -122,7 +123,7 @@ async fn await_newer_disks(core: &Core, gossip: &Gossip, remembered: &Watermarks
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    core.waiting.end();
+    core.formation.waiting().end();
 }
 
 /// Gives the data directory the identity of a new disk, once the other nodes have a majority without this node.
@@ -140,8 +141,8 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
         history.inspect_err(|error| tracing::warn!(error, "cannot read the catalog's history")).unwrap_or_default();
     loop {
         let copied = gossip.roster().borrow().keys().any(|process| {
-            let original = process.member() == core.process.member();
-            original && *process != core.process
+            let original = process.member() == core.process().member();
+            original && *process != core.process()
         });
         if copied && Instant::now() >= grace_end {
             return Err(MembershipError::Refused(format!(
@@ -153,8 +154,8 @@ pub(crate) async fn reset_disk(core: &Core, gossip: &Gossip, why: &str) -> Resul
         if !copied && others * 2 > all {
             break;
         }
-        if core.waiting.is_due() {
-            core.waiting.set_reason(format!(
+        if core.formation.waiting().is_due() {
+            core.formation.waiting().set_reason(format!(
                 "this node's data directory was rolled back ({why}): it rejoins as if its disk were new once \
                  a majority of the other nodes is up ({others} up, {all} in total). Nodes with another history \
                  do not count. If their data is also lost or outdated, run `warren recover` on the node with the newest data"

@@ -1,6 +1,7 @@
 //! The catalog's gRPC service. It checks the cluster and the target node of each call, and dispatches the call to Raft
 //! or to the leader's handlers.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest};
@@ -45,7 +46,9 @@ impl Service {
         let header = self.addressed(header)?;
         match self.core.peers.cluster() {
             Some(own) if own.0 == header.cluster => Ok(()),
-            Some(own) => Err(Status::failed_precondition(wrong_cluster(ClusterId(header.cluster), own, &self.core))),
+            Some(own) => {
+                Err(Status::failed_precondition(wrong_cluster(ClusterId(header.cluster), own, self.core.address())))
+            }
             None => Err(Status::unavailable(format!("{} belongs to no cluster yet", self.core.config.node_name))),
         }
     }
@@ -86,8 +89,8 @@ impl Service {
 }
 
 /// The message for a caller from another cluster.
-pub(crate) fn wrong_cluster(caller: ClusterId, own: ClusterId, core: &Core) -> String {
-    format!("this data directory belongs to cluster {caller}, the cluster at {} is {own}", core.address)
+pub(crate) fn wrong_cluster(caller: ClusterId, own: ClusterId, address: SocketAddr) -> String {
+    format!("this data directory belongs to cluster {caller}, the cluster at {address} is {own}")
 }
 
 fn answer<A: Serialize>(answer: &A) -> Result<Response<Payload>, Status> {
@@ -171,7 +174,7 @@ impl Catalog for Service {
 
     async fn read_index(&self, request: Request<WireProcess>) -> Result<Response<LeaseReply>, Status> {
         self.check(request.into_inner().header)?;
-        Ok(Response::new(LeaseReply { read_index: self.core.read_index().await? }))
+        Ok(Response::new(LeaseReply { read_index: self.core.handles.read_index().await? }))
     }
 
     async fn applied(&self, request: Request<AppliedReport>) -> Result<Response<Nothing>, Status> {
@@ -203,7 +206,11 @@ impl Catalog for Service {
         let header = self.addressed(request.header)?;
         match self.core.peers.cluster() {
             Some(own) if header.cluster != 0 && header.cluster != own.0 => {
-                return Err(Status::failed_precondition(wrong_cluster(ClusterId(header.cluster), own, &self.core)));
+                return Err(Status::failed_precondition(wrong_cluster(
+                    ClusterId(header.cluster),
+                    own,
+                    self.core.address(),
+                )));
             }
             _ => {}
         }
@@ -216,7 +223,7 @@ impl Catalog for Service {
         let (process, header) = from_wire(Some(request.into_inner()))?;
         // A node of another cluster may have taken over this address, and its refusal must not count.
         self.check(header).map_err(failed)?;
-        self.core.check_member(process)?;
+        self.core.catalog.check_member(process)?;
         Ok(Response::new(Nothing {}))
     }
 
@@ -264,7 +271,7 @@ impl Catalog for Service {
             peer: config.peer_address.to_string(),
             public_name: config.public_name.clone(),
             cluster_id: self.core.peers.cluster().map_or(0, |cluster| cluster.0),
-            faults: self.core.health_alarms().into_iter().map(|(_, text)| text).collect(),
+            faults: self.core.health_alarms().iter().map(ToString::to_string).collect(),
         }))
     }
 

@@ -4,7 +4,6 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use openraft::error::Fatal;
-use tokio::sync::mpsc;
 use warren_store::Database;
 use warren_types::{Damage, Process, QueueId};
 
@@ -12,9 +11,10 @@ use crate::config::MembershipConfig;
 use crate::core::{Core, Parts};
 use crate::gossip::transport::{PLAIN, Sealed};
 use crate::gossip::{Gossip, Record};
+use crate::identity::Identity;
 use crate::lease::{extension, keeper};
 use crate::peers::Peers;
-use crate::propose::{self, Proposal, QUEUE_CAPACITY, Write};
+use crate::propose::{self, Inboxes, Proposals};
 use crate::raft::log::Log;
 use crate::raft::machine::Machine;
 use crate::raft::network::Network;
@@ -34,8 +34,7 @@ pub(crate) struct Prepared {
     listener: TcpListener,
     socket: UdpSocket,
     listen: SocketAddr,
-    proposals: mpsc::Receiver<Proposal>,
-    writes: mpsc::Receiver<Write>,
+    inboxes: Inboxes,
 }
 
 /// Binds the address and stores the new boot number durably.
@@ -52,10 +51,10 @@ pub(crate) fn prepare(
     }
     let process = Process { node: database.node(), incarnation: database.incarnation(), boot: database.next_boot()? };
     let peers = Arc::new(Peers::new(process.node, database.cluster()?, config.trust.clone(), config.timing.lease));
-    let (proposals, proposed) = mpsc::channel(QUEUE_CAPACITY);
-    let (writes, written) = mpsc::channel(QUEUE_CAPACITY);
-    let core = Core::new(Parts { config, process, address, database, peers, proposals, writes });
-    Ok((Arc::new(core), Prepared { listener, socket, listen, proposals: proposed, writes: written }))
+    let (proposals, inboxes) = Proposals::new();
+    let identity = Identity::new(process, address);
+    let core = Core::new(Parts { config, identity, database, peers, proposals });
+    Ok((Arc::new(core), Prepared { listener, socket, listen, inboxes }))
 }
 
 /// Binds the same port for TCP and UDP.
@@ -99,30 +98,30 @@ pub(crate) async fn run(
 
 /// Starts gossip and Raft. The process then votes in the catalog, but has not registered.
 pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), MembershipError> {
-    let Prepared { listener, socket, listen, proposals, writes } = prepared;
+    let Prepared { listener, socket, listen, inboxes } = prepared;
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| MembershipError::Listen { address: listen, error })?;
     let remembered =
         raft::watermarks::load(&core.database).map_err(|error| MembershipError::Catalog(error.to_string()))?;
-    let start = Start { boot: core.process.boot, started: clock::system(), found: core.database.found() };
+    let start = Start { boot: core.process().boot, started: clock::system(), found: core.database.found() };
     let starts =
         crate::runtime::unblocked(|| raft::watermarks::add_start(&core.database, start).map_err(|it| it.to_string()))
             .map_err(MembershipError::Catalog)?;
-    let transport = Sealed { socket, trust: core.config.trust.clone(), exchanges: Arc::clone(&core.health.exchanges) };
+    let transport = Sealed { socket, trust: core.config.trust.clone(), exchanges: core.health.exchanges() };
     let gossip =
         Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN, core.delays.clone())
             .await;
     // The port must close when gossip stops.
     drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;
-    core.roster.get_or_init(|| gossip.roster());
+    core.handles.set_roster_of(&gossip);
     tokio::select! {
         checked = rollback::check_disk(core, &gossip, &remembered) => checked?,
         never = discovery::contact_seeds(core, &gossip) => match never {},
     }
     gossip.update_record(|record| record.in_doubt = false).await;
     let (raft, led) = start_raft(core).await.map_err(|error| MembershipError::Catalog(error.to_string()))?;
-    if !core.set_gossip(gossip) || !core.set_raft(raft) {
+    if !core.handles.set(gossip, raft) {
         return Err(MembershipError::Stopped);
     }
     let server = tonic::transport::Server::builder()
@@ -133,8 +132,8 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
             tracing::error!(%error, "the catalog's listener failed");
         }
     });
-    warren_tasks::spawn("proposals", propose::forward(core.clone(), proposals));
-    warren_tasks::spawn("catalog-writer", propose::write(core.clone(), writes));
+    warren_tasks::spawn("proposals", propose::forward(core.clone(), inboxes.proposals));
+    warren_tasks::spawn("catalog-writer", propose::write(core.clone(), inboxes.writes));
     warren_tasks::spawn("read-index", crate::read_index::serve(core.clone()));
     let seeking = core.clone();
     warren_tasks::spawn("discovery", async move { Some(discovery::contact_seeds(&seeking, seeking.gossip()?).await) });
@@ -159,12 +158,12 @@ async fn start_raft(core: &Arc<Core>) -> Result<(Raft, bool), Box<dyn std::error
 fn record(core: &Core, starts: Vec<Start>) -> Record {
     Record {
         name: core.config.node_name.clone(),
-        node: core.process.node.0,
-        incarnation: core.process.incarnation.0,
-        boot: core.process.boot.0,
+        node: core.process().node.0,
+        incarnation: core.process().incarnation.0,
+        boot: core.process().boot.0,
         version: core.config.version.clone(),
         reads: warren_catalog::VERSION,
-        catalog: core.address,
+        catalog: core.address(),
         peer: core.config.peer_address,
         amqp: core.config.amqp_address.clone(),
         http: core.config.http_address.clone(),
@@ -185,7 +184,7 @@ pub(crate) async fn failed(core: &Core) -> String {
     tokio::select! {
         reason = raft_failed(core) => reason,
         reason = gossip_ended(core) => reason,
-        reason = core.forks.outvoted() => reason,
+        reason = core.formation.forks().outvoted() => reason,
     }
 }
 
@@ -196,7 +195,7 @@ async fn raft_failed(core: &Core) -> String {
         while server.changed().await.is_ok() {}
         let fatal = raft.metrics().borrow().running_state.clone().err();
         // A node stops Raft itself if its disk was rolled back.
-        if let Some(fatal) = fatal.filter(|fatal| !matches!(fatal, Fatal::Stopped) && !core.is_stopping()) {
+        if let Some(fatal) = fatal.filter(|fatal| !matches!(fatal, Fatal::Stopped) && !core.lifecycle.is_stopping()) {
             return fatal.to_string();
         }
     }
@@ -207,7 +206,7 @@ async fn raft_failed(core: &Core) -> String {
 async fn gossip_ended(core: &Core) -> String {
     if let Some(gossip) = core.gossip() {
         let reason = gossip.ended().await;
-        if !core.is_stopping() {
+        if !core.lifecycle.is_stopping() {
             return format!("gossip stopped: {reason}");
         }
     }

@@ -9,37 +9,72 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
-use warren_peer::catalog::Payload;
 use warren_types::NodeId;
 
-use crate::clock;
 use crate::core::Core;
 use crate::elections::MARGIN;
+use crate::raft::machine::Catalog;
 
 /// How long a leader waits for its successor to have the whole log. Without it, the successor may lose the election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a leader stays silent for its successor's election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Core {
-    pub(crate) fn request_to(&self, node: NodeId) -> Payload {
-        Payload { header: Some(self.peers.header(node)), ..Payload::default() }
+/// This node's part in a change of the catalog's leader.
+#[derive(Default)]
+pub(crate) struct Succession {
+    is_giving_way: AtomicBool,
+    append_lock: Mutex<()>,
+    log_is_behind: AtomicBool,
+}
+
+impl Succession {
+    /// Whether this leader is silent so that its successor can be elected.
+    pub(crate) fn is_giving_way(&self) -> bool {
+        self.is_giving_way.load(Relaxed)
     }
 
+    fn begin_giving_way(&self) {
+        self.is_giving_way.store(true, Relaxed);
+    }
+
+    fn end_giving_way(&self) {
+        self.is_giving_way.store(false, Relaxed);
+    }
+
+    /// Held for each write to Raft's log. A leader that steps down holds it, so that its successor can catch up.
+    pub(crate) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
+        self.append_lock.lock().await
+    }
+
+    /// Records that a voter with a longer catalog log has rejected this node's vote request.
+    pub(crate) fn note_log_is_behind(&self) {
+        self.log_is_behind.store(true, Relaxed);
+    }
+
+    /// Whether [`Self::note_log_is_behind`] was called since the last call of this method.
+    pub(crate) fn take_log_is_behind(&self) -> bool {
+        self.log_is_behind.swap(false, Relaxed)
+    }
+}
+
+impl Core {
     /// Whether this node has lost its leader too.
     pub(crate) async fn supports_election(&self, candidate: NodeId) -> bool {
         let timing = &self.config.timing;
         let silence = (timing.silence + self.delays.allowance()) / 2;
         let Some(leader) = self.leader().filter(|leader| *leader != candidate) else { return true };
         if leader == self.node() {
-            let expired_for = Duration::from_micros(clock::now().micros_since(*self.lease.borrow()));
-            return self.is_giving_way.load(Relaxed) || expired_for >= silence;
+            let expired_for = self.lease.expired_for();
+            return self.succession.is_giving_way() || expired_for >= silence;
         }
         // The candidate may have noticed the leader's end slightly earlier.
         let mut changes = self.liveness.changes();
@@ -54,16 +89,12 @@ impl Core {
         let latest = self.health.latest();
         // Without gossip, this node knows nothing about the others, and cannot act as the controller.
         let is_blind = latest.unheard().next().is_some() && !self.sees_majority();
-        let better = if is_blind { latest.unheard().collect() } else { latest.assessment.better_leaders(self.process) };
+        let better =
+            if is_blind { latest.unheard().collect() } else { latest.assessment.better_leaders(self.process()) };
         let paths = self.own_report().paths;
         let answers = |node: &NodeId| paths.get(node).is_some_and(|path| path.is_answered());
         let voters = self.voters();
-        better.into_iter().find(|node| voters.contains(node) && answers(node) && self.is_staying(*node))
-    }
-
-    fn is_staying(&self, node: NodeId) -> bool {
-        let state = self.catalog.state();
-        state.node(node).is_some_and(|it| !it.stopping) && !state.balancing().decommissions().contains_key(&node)
+        better.into_iter().find(|node| voters.contains(node) && answers(node) && is_staying(&self.catalog, *node))
     }
 
     /// The voter that should lead the catalog after this leader has stopped. `None` if no majority remains.
@@ -76,13 +107,18 @@ impl Core {
         }
         let matched = self.raft()?.metrics().borrow().replication.clone()?;
         let latest = self.health.latest();
-        let staying = others.into_iter().filter(|process| self.is_staying(process.node));
+        let staying = others.into_iter().filter(|process| is_staying(&self.catalog, process.node));
         let best = staying.max_by_key(|process| {
             let is_healthy = !latest.assessment.impaired.contains_key(process);
             (is_healthy, matched.get(&process.node.0).copied().flatten())
         });
         best.map(|process| process.node)
     }
+}
+
+fn is_staying(catalog: &Catalog, node: NodeId) -> bool {
+    let state = catalog.state();
+    state.node(node).is_some_and(|it| !it.stopping) && !state.balancing().decommissions().contains_key(&node)
 }
 
 /// Whether a majority of the voters supports an election.
@@ -95,7 +131,7 @@ pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> 
     }
     let ask = |node: &NodeId| {
         let mut client = core.peers.client(*node).ok()?;
-        let request = core.request_to(*node);
+        let request = core.peers.request_to(*node);
         // Releases up to 0.4.0 know no pre-vote.
         Some(async move { client.pre_vote(request).await.map_or_else(|it| it.code() == Code::Unimplemented, |_| true) })
     };
@@ -115,9 +151,9 @@ pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> 
 pub(crate) async fn step_down(core: &Core) {
     let Some((raft, successor)) = core.raft().zip(core.leading().and_then(|_| core.successor())) else { return };
     let transfer = async {
-        let _guard = core.append_lock.lock().await;
+        let _guard = core.succession.lock_appends().await;
         // After this round trip, the metrics include every write that Raft has accepted.
-        core.read_index().await.ok()?;
+        core.handles.read_index().await.ok()?;
         give_way(core, successor).await;
         if core.leading().is_some() {
             return None;
@@ -131,7 +167,7 @@ pub(crate) async fn step_down(core: &Core) {
         .ok()
         .flatten();
     // The timeout may have interrupted `give_way`.
-    core.is_giving_way.store(false, Relaxed);
+    core.succession.end_giving_way();
     if let Some(leader) = leader {
         let node = core.catalog.state().name_of(leader);
         tracing::info!(node, "transferred the catalog's leadership");
@@ -151,13 +187,13 @@ pub(crate) async fn give_way(core: &Core, to: NodeId) {
     });
     let _ = timeout(CATCH_UP_TIMEOUT, has_log).await.map(drop);
     // The voters reject a candidate as long as they hear from this leader.
-    core.is_giving_way.store(true, Relaxed);
+    core.succession.begin_giving_way();
     // Among up to three voters, this node's vote completes the majority. The others vote when their Raft leases end.
     if core.voters().len() > 3 {
         tokio::time::sleep(core.config.timing.raft_lease + MARGIN).await;
     }
-    if timeout_at(deadline, client.take_over(core.request_to(to))).await.is_ok_and(|asked| asked.is_ok()) {
+    if timeout_at(deadline, client.take_over(core.peers.request_to(to))).await.is_ok_and(|asked| asked.is_ok()) {
         let _ = timeout_at(deadline, metrics.wait_for(|metrics| !metrics.state.is_leader())).await.map(drop);
     }
-    core.is_giving_way.store(false, Relaxed);
+    core.succession.end_giving_way();
 }

@@ -6,6 +6,7 @@ use warren_types::{NodeId, Process};
 
 use crate::core::Core;
 use crate::gossip::{Gossip, Load};
+use crate::handles::Handles;
 use crate::usage::Usage;
 
 /// The role of a node in the catalog's Raft group.
@@ -60,8 +61,8 @@ pub struct Quorum {
     pub learners: Vec<(NodeId, Option<u64>)>,
 }
 
-pub(crate) fn quorum(core: &Core) -> Option<Quorum> {
-    let metrics = core.raft()?.metrics().borrow().clone();
+pub(crate) fn quorum(handles: &Handles) -> Option<Quorum> {
+    let metrics = handles.raft()?.metrics().borrow().clone();
     let with_length = |node: u64| {
         let matched = || Some(metrics.replication.as_ref()?.get(&node)?.as_ref()?.index);
         let last = if node == metrics.id { metrics.last_log_index } else { matched() };
@@ -81,7 +82,7 @@ pub(crate) fn quorum(core: &Core) -> Option<Quorum> {
 pub(crate) fn usage_elsewhere(core: &Core) -> Usage {
     let roster = core.gossip().map(Gossip::roster).map(|roster| roster.borrow().clone()).unwrap_or_default();
     let mut sum = Usage::default();
-    for process in core.liveness.live_list().into_iter().filter(|process| *process != core.process) {
+    for process in core.liveness.live_list().into_iter().filter(|process| *process != core.process()) {
         if let Some(seen) = roster.get(&process) {
             sum.add(&seen.usage);
         }
@@ -112,13 +113,14 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
     // A node that was restarted gossips before its new boot is registered.
     let is_back = |node: &warren_catalog::Node| {
         let newer = |process: &Process| process.node == node.id() && process.boot > node.process.boot;
-        newer(&core.process) || roster.keys().any(newer)
+        newer(&core.process()) || roster.keys().any(newer)
     };
     let view = |node: &warren_catalog::Node| {
         // The alarms of a restarted node's former process must not come back to life with it.
         let later = roster.iter().filter(|(process, _)| process.node == node.id() && process.boot > node.process.boot);
         let seen = later.max_by_key(|(process, _)| process.boot).map(|(_, seen)| seen).or(roster.get(&node.process));
-        let found = found.iter().filter(|(about, _)| *about == node.id()).map(|(_, text)| text);
+        let found = found.iter().filter(|alarm| alarm.node() == node.id()).map(ToString::to_string);
+        let gossiped = seen.iter().flat_map(|seen| &seen.alarms).map(ToString::to_string);
         NodeView {
             name: node.name.clone(),
             node: node.id(),
@@ -128,7 +130,7 @@ pub(crate) fn nodes(core: &Core) -> Vec<NodeView> {
             alive: core.liveness.live_process(node.id()) == Some(node.process) || is_back(node),
             role: role(node.id()),
             load: seen.map(|seen| seen.load).unwrap_or_default(),
-            alarms: seen.iter().flat_map(|seen| &seen.alarms).chain(found).cloned().collect(),
+            alarms: gossiped.chain(found).collect(),
         }
     };
     state.nodes().map(view).collect()

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_types::{NodeId, Process};
 
-use crate::clock;
 use crate::core::Core;
 
 /// Shorter waits are not logged.
@@ -83,12 +82,11 @@ impl Waiting {
 impl Core {
     /// The reason why this node cannot serve yet, as text for operators.
     pub(crate) fn waits_for(&self) -> Option<String> {
-        let leased = *self.lease.borrow() > clock::now();
-        if leased || self.is_stopping() {
+        if self.lease.is_valid() || self.lifecycle.is_stopping() {
             return None;
         }
         let majority = || without_majority(self, &self.liveness.live().borrow());
-        self.waiting.reason().or_else(majority).or_else(|| self.own_faults()).or_else(|| {
+        self.formation.waiting().reason().or_else(majority).or_else(|| self.own_faults()).or_else(|| {
             self.raft()?;
             Some("a catalog leader election is in progress".to_owned())
         })

@@ -389,12 +389,12 @@ impl Cluster for Node {
         let counters: Counters = protocols.values().copied().sum();
         let Report { sync, paths, scheduling, .. } = self.membership.measurements();
         let round_trip = |(node, path)| match path {
-            Path::RoundTrip(micros) => Some((node_name(&self.membership.state(), node), Duration::from_micros(micros))),
+            Path::RoundTrip(time) => Some((node_name(&self.membership.state(), node), time)),
             _ => None,
         };
         NodeStats {
-            sync: sync.map(Duration::from_micros),
-            scheduling_delay: Duration::from_micros(scheduling.recurring),
+            sync,
+            scheduling_delay: scheduling.recurring,
             paused: self.membership.paused(),
             table_limits: crate::settings::table_limits(&self.config),
             round_trips: paths.into_iter().filter_map(round_trip).collect(),

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
 use warren_peer::catalog::Nothing;
+use warren_store::Database;
 use warren_types::NodeId;
 
 use crate::clock;
@@ -87,32 +88,32 @@ impl Clocks {
     pub(crate) fn alarm(&self) -> watch::Receiver<Option<String>> {
         self.alarm.subscribe()
     }
-}
 
-/// The settled time. After a start, it continues from the stored one as if the node had not been down.
-fn settled(core: &Core) -> i64 {
-    *core.clocks.state.lock().settled.get_or_insert_with(|| {
-        let stored = settled_time::load(&core.database)
-            .inspect_err(|error| tracing::warn!(%error, "cannot read the stored time"));
-        stored.unwrap_or(0).saturating_mul(1_000).cast_signed() - clock::now().0.cast_signed()
-    })
-}
-
-fn adopt(core: &Core, poll: &Poll) {
-    let (Verdict::Agreed(origin) | Verdict::Held(origin) | Verdict::Provisional(origin)) = poll.verdict();
-    clock::set_origin(origin);
-    if let Some(settled) = core.clocks.state.lock().update(poll) {
-        let database = core.database.clone();
-        // Not awaited, because the disk may stall. An older time is a lower bound too.
-        tokio::task::spawn_blocking(move || drop(settled_time::store(&database, millis(settled))));
+    /// The settled time. After a start, it continues from the stored one as if the node had not been down.
+    fn settled(&self, database: &Database) -> i64 {
+        *self.state.lock().settled.get_or_insert_with(|| {
+            let stored =
+                settled_time::load(database).inspect_err(|error| tracing::warn!(%error, "cannot read the stored time"));
+            stored.unwrap_or(0).saturating_mul(1_000).cast_signed() - clock::now().0.cast_signed()
+        })
     }
-    let alarm = poll.alarm();
-    match (&alarm, core.clocks.alarm.send_replace(alarm.clone())) {
-        (Some(alarm), None) => {
-            tracing::warn!(alarm, "the clocks disagree; check the time synchronization of the nodes")
+
+    fn adopt(&self, database: &Arc<Database>, poll: &Poll) {
+        let (Verdict::Agreed(origin) | Verdict::Held(origin) | Verdict::Provisional(origin)) = poll.verdict();
+        clock::set_origin(origin);
+        if let Some(settled) = self.state.lock().update(poll) {
+            let database = Arc::clone(database);
+            // Not awaited, because the disk may stall. An older time is a lower bound too.
+            tokio::task::spawn_blocking(move || drop(settled_time::store(&database, millis(settled))));
         }
-        (None, Some(_)) => tracing::info!("clock alarm cleared"),
-        _ => {}
+        let alarm = poll.alarm();
+        match (&alarm, self.alarm.send_replace(alarm.clone())) {
+            (Some(alarm), None) => {
+                tracing::warn!(alarm, "the clocks disagree; check the time synchronization of the nodes")
+            }
+            (None, Some(_)) => tracing::info!("clock alarm cleared"),
+            _ => {}
+        }
     }
 }
 
@@ -149,7 +150,7 @@ pub(crate) async fn compare(core: &Core) -> bool {
     let mut poll = Poll {
         own: clock::system_origin(),
         agreed,
-        settled: settled(core),
+        settled: core.clocks.settled(&core.database),
         may_go_back: differs_since.is_some_and(|since| since.elapsed() >= SETTLING),
         others: Vec::new(),
         // A node that is joining knows no members yet, but is not alone.
@@ -160,7 +161,7 @@ pub(crate) async fn compare(core: &Core) -> bool {
     {
         poll.others.extend(reading.ok().flatten());
     }
-    adopt(core, &poll);
+    core.clocks.adopt(&core.database, &poll);
     !poll.others.is_empty() || members.voter_ids().eq([core.node().0])
 }
 

@@ -23,7 +23,12 @@ pub(super) async fn probe(core: Arc<Core>) {
         clock::tick(PERIOD).await;
         let sequence = core.database.rocksdb().latest_sequence_number();
         let is_alone = core.liveness.links().borrow().is_empty();
-        if is_alone || (std::mem::replace(&mut written, sequence) == sequence && Instant::now() < due) {
+        if is_alone {
+            continue;
+        }
+        let is_idle = sequence == written;
+        written = sequence;
+        if is_idle && Instant::now() < due {
             continue;
         }
         let database = file.is_none().then(|| core.database.clone());
@@ -35,14 +40,17 @@ pub(super) async fn probe(core: Arc<Core>) {
             gauge.lock().begin();
             probe.sync().ok()?;
             let wait = run_queue.take_wait();
-            Some((probe, gauge.lock().end_without(wait)))
+            let latency = gauge.lock().end_without(wait);
+            Some((probe, latency))
         };
-        let (probe, latency) = tokio::task::spawn_blocking(measure).await.ok().flatten().unzip();
-        if probe.is_none() {
+        let is_slow = if let Ok(Some((probe, latency))) = tokio::task::spawn_blocking(measure).await {
+            file = Some(probe);
+            latency > core.config.timing.tolerance
+        } else {
+            file = None;
             *core.health.disk.lock() = Gauge::default();
-        }
-        let is_slow = latency.is_some_and(|latency| latency > core.config.timing.tolerance);
-        file = probe;
+            false
+        };
         due = Instant::now() + if is_slow { Duration::ZERO } else { IDLE_INTERVAL };
     }
 }

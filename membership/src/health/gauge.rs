@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::clock;
+use super::whole_micros;
 
 /// The number of samples whose median counts.
 const WINDOW: usize = 5;
@@ -16,7 +16,7 @@ const WINDOW: usize = 5;
 pub(super) struct Gauge {
     running: Option<Instant>,
     last: Option<Duration>,
-    samples: VecDeque<u64>,
+    samples: VecDeque<Duration>,
 }
 
 impl Gauge {
@@ -32,13 +32,15 @@ impl Gauge {
     /// Like [`Self::end`], but leaves out the time that the probe has waited for a CPU.
     pub(super) fn end_without(&mut self, wait: Duration) -> Duration {
         let elapsed = self.running.take().map(|began| began.elapsed()).unwrap_or_default();
-        *self.last.insert(elapsed.saturating_sub(wait))
+        let duration = elapsed.saturating_sub(wait);
+        self.last = Some(duration);
+        duration
     }
 
-    /// Takes a sample, and returns the latency in microseconds. There is none until a probe has ended.
-    pub(super) fn sample(&mut self) -> Option<u64> {
+    /// Takes a sample, and returns the latency. There is none until a probe has ended.
+    pub(super) fn sample(&mut self) -> Option<Duration> {
         let age = self.running.map(|began| began.elapsed()).unwrap_or_default();
-        let sample = clock::micros(self.last?.max(age));
+        let sample = whole_micros(self.last?.max(age));
         if self.samples.len() == WINDOW {
             self.samples.pop_front();
         }
@@ -62,13 +64,13 @@ mod tests {
         assert_eq!(gauge.sample(), None);
         advance(Duration::from_millis(2)).await;
         gauge.end();
-        assert_eq!([(); WINDOW].map(|()| gauge.sample()), [Some(2_000); WINDOW]);
+        assert_eq!([(); WINDOW].map(|()| gauge.sample()), [Some(Duration::from_millis(2)); WINDOW]);
         gauge.begin();
         let mut seen = Vec::new();
         for _ in 0..4 {
             advance(Duration::from_millis(200)).await;
             seen.extend(gauge.sample());
         }
-        assert_eq!(seen, [2_000, 2_000, 200_000, 400_000]);
+        assert_eq!(seen, [2, 2, 200, 400].map(Duration::from_millis));
     }
 }

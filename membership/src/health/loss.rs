@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use warren_catalog::health::Monitor;
 use warren_types::NodeId;
 
-const SAMPLES_PER_SECOND: usize = (1_000_000 / Monitor::PERIOD) as usize;
+const SAMPLES_PER_SECOND: usize = (Duration::from_secs(1).as_micros() / Monitor::PERIOD.as_micros()) as usize;
 /// A path is lossy if, within this many seconds, [`LOSSY_SECONDS`] had a loss and [`LOST`] responses are missing.
 const SECONDS: usize = 4;
 const LOSSY_SECONDS: usize = 3;
@@ -74,7 +74,9 @@ impl Exchanges {
         let mut lossy = Vec::new();
         for (node, address) in live {
             let peer = peers.entry(address).or_insert_with(|| before.remove(&address).unwrap_or_default());
-            lossy.extend(peer.sample().map(|percent| (node, percent)));
+            if let Some(percent) = peer.sample() {
+                lossy.push((node, percent));
+            }
         }
         lossy
     }
@@ -89,8 +91,11 @@ impl Peer {
         let seconds = || self.samples.iter().step_by(SAMPLES_PER_SECOND);
         let lossy_seconds = seconds().zip(seconds().skip(1)).filter(|(end, start)| end.lost_since(**start) > 0).count();
         let lost = now.lost_since(first);
-        let is_lossy = lossy_seconds >= LOSSY_SECONDS && lost >= LOST;
-        is_lossy.then(|| u8::try_from(lost * 100 / (now.requests - first.requests)).unwrap_or(100))
+        if lossy_seconds < LOSSY_SECONDS || lost < LOST {
+            return None;
+        }
+        let requests = now.requests - first.requests;
+        Some(u8::try_from(lost * 100 / requests).unwrap_or(100))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Measures this node's disk, connections and scheduling delay, gossips the results, and runs the health model
 //! on the reports of all nodes (§6.13). The model itself is [`warren_catalog::health`].
 
-mod alarms;
+pub(crate) mod alarms;
 mod disk;
 mod gauge;
 pub(crate) mod loss;
@@ -15,27 +15,25 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use warren_catalog::health::{
-    Assessment, MAX_LEASE_GAP, Monitor, Path, Report, SchedulingDelay, explained_observations,
-};
+use warren_catalog::health::{Assessment, Monitor, Path, Report, SchedulingDelay, explained_observations, lease_gap};
 use warren_types::{NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;
-use crate::gossip::Gossip;
+use crate::gossip::{Gossip, Roster};
 use gauge::Gauge;
 use loss::Exchanges;
 use paths::Paths;
 use scheduling::{RunQueue, SchedulingWindow};
 use staleness::Staleness;
 
-const PERIOD: Duration = Duration::from_micros(Monitor::PERIOD);
-/// A latency is gossiped again when it has changed by this many microseconds, and by an eighth.
-const NOTABLE_CHANGE: u64 = 5_000;
+const PERIOD: Duration = Monitor::PERIOD;
+/// A latency is gossiped again when it has changed by this much, and by an eighth.
+const NOTABLE_CHANGE: Duration = Duration::from_millis(5);
 /// A node that answers requests is reported as missing from gossip after this many observations.
 const UNHEARD_AFTER: u64 = 7;
-/// The most microseconds of a peer's scheduling delay to allow for. Its last report may follow a single long pause.
-const MAX_PEER_DELAY: u64 = 5_000_000;
+/// The longest scheduling delay of a peer to allow for. Its last report may follow a single long pause.
+const MAX_PEER_DELAY: Duration = Duration::from_secs(5);
 /// How long the cluster may take to find that a node is cut off, unless scheduling delays postpone that.
 const VERDICT_WITHIN: Duration = Duration::from_secs(5);
 
@@ -44,7 +42,9 @@ const VERDICT_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Health {
     disk: Arc<Mutex<Gauge>>,
     paths: Paths,
-    pub(crate) exchanges: Arc<Exchanges>,
+    exchanges: Arc<Exchanges>,
+    /// The nodes to which this node has a working link; `None` until it begins to connect.
+    links: Mutex<Option<BTreeSet<NodeId>>>,
     latest: Mutex<Arc<Observation>>,
     /// Since when this node's replication links have reached no majority of the live nodes.
     in_minority_since: Mutex<Option<Instant>>,
@@ -58,11 +58,11 @@ pub(crate) struct Observation {
     pub(crate) reports: BTreeMap<Process, Report>,
     /// The nodes that answer requests but are missing from gossip, each with the number of such observations.
     unheard: BTreeMap<NodeId, u64>,
-    /// The longest scheduling delay of this node, in microseconds.
-    own_delay: u64,
+    /// The longest scheduling delay of this node.
+    own_delay: Duration,
     /// The same for each other node, from its last report, and at most [`MAX_PEER_DELAY`]. Gossip may lose a node because
     /// of that very delay.
-    peer_delays: BTreeMap<NodeId, u64>,
+    peer_delays: BTreeMap<NodeId, Duration>,
 }
 
 /// What the live nodes know about the membership port of a node that is missing from gossip.
@@ -93,14 +93,14 @@ impl Observation {
         self.unheard.iter().filter(move |(node, count)| **count >= needed(**node)).map(|(node, _)| *node)
     }
 
-    /// The scheduling delay of both ends of an exchange with this peer, in microseconds.
-    fn delay_with(&self, peer: NodeId) -> u64 {
-        self.own_delay.saturating_add(self.peer_delays.get(&peer).copied().unwrap_or(0))
+    /// The scheduling delay of both ends of an exchange with this peer.
+    fn delay_with(&self, peer: NodeId) -> Duration {
+        self.own_delay.saturating_add(self.peer_delays.get(&peer).copied().unwrap_or_default())
     }
 
     /// The highest such delay with any live node.
-    fn longest_delay(&self) -> u64 {
-        self.reports.keys().map(|process| self.delay_with(process.node)).max().unwrap_or(0)
+    fn longest_delay(&self) -> Duration {
+        self.reports.keys().map(|process| self.delay_with(process.node)).max().unwrap_or_default()
     }
 }
 
@@ -108,25 +108,47 @@ impl Health {
     pub(crate) fn latest(&self) -> Arc<Observation> {
         Arc::clone(&self.latest.lock())
     }
+
+    /// The counters that gossip's transport updates.
+    pub(crate) fn exchanges(&self) -> Arc<Exchanges> {
+        Arc::clone(&self.exchanges)
+    }
+
+    /// The nodes to which this node has a working replication link; `None` until it begins to connect.
+    pub(crate) fn links(&self) -> Option<BTreeSet<NodeId>> {
+        self.links.lock().clone()
+    }
+
+    pub(crate) fn set_links(&self, links: BTreeSet<NodeId>) {
+        *self.links.lock() = Some(links);
+    }
+
+    fn set_in_minority(&self, is_in_minority: bool) {
+        let mut since = self.in_minority_since.lock();
+        if !is_in_minority {
+            *since = None;
+        } else if since.is_none() {
+            *since = Some(Instant::now());
+        }
+    }
 }
 
 impl Core {
     /// This node's last measurements.
     pub(crate) fn own_report(&self) -> Report {
-        self.health.latest().reports.get(&self.process).cloned().unwrap_or_default()
+        self.health.latest().reports.get(&self.process()).cloned().unwrap_or_default()
     }
 
     /// Notes whether this node reaches a majority of the live nodes. A link alone does not show that: an idle one, as to a
     /// witness, survives the loss of large packets.
     pub(crate) fn review_links(&self) {
         let live = self.liveness.live_list();
-        let links = self.links.lock().clone().unwrap_or_default();
+        let links = self.health.links().unwrap_or_default();
         let paths = self.own_report().paths;
         let is_broken = |node: &NodeId| matches!(paths.get(node), Some(Path::Silent | Path::DropsLargePackets));
         let is_reached = |node: &NodeId| *node == self.node() || (links.contains(node) && !is_broken(node));
         let reached = live.iter().filter(|process| is_reached(&process.node)).count();
-        let mut since = self.health.in_minority_since.lock();
-        *since = (reached * 2 <= live.len()).then(|| since.unwrap_or_else(Instant::now));
+        self.health.set_in_minority(reached * 2 <= live.len());
     }
 
     /// See [`crate::Membership::may_be_cut_off`].
@@ -137,8 +159,9 @@ impl Core {
 
     /// See [`crate::Membership::verdict_timeout`].
     pub(crate) fn verdict_timeout(&self) -> Duration {
-        let postponed_by = explained_observations(self.health.latest().longest_delay()) * Monitor::PERIOD;
-        VERDICT_WITHIN + Duration::from_micros(postponed_by) + self.delays.allowance()
+        let observations = explained_observations(self.health.latest().longest_delay());
+        let postponed_by = PERIOD * u32::try_from(observations).unwrap_or(u32::MAX);
+        VERDICT_WITHIN + postponed_by + self.delays.allowance()
     }
 
     /// See [`crate::Membership::may_serve_elsewhere`].
@@ -146,7 +169,7 @@ impl Core {
         let latest = self.health.latest();
         let voters = self.voters();
         let may_serve = |node: &&NodeId| match latest.reports.iter().find(|(process, _)| process.node == **node) {
-            Some((_, report)) => report.lease_gap == 0,
+            Some((_, report)) => report.lease_gap.is_zero(),
             None => latest.presence(**node) != Presence::Closed,
         };
         voters.iter().filter(may_serve).count() * 2 > voters.len()
@@ -178,31 +201,45 @@ pub(crate) async fn run(core: Arc<Core>) {
         let live = core.liveness.live_list();
         staleness.observe(gossip.heartbeats(&live).await);
         let roster = gossip.roster().borrow().clone();
-        let answering = own.paths.iter().filter(|(_, path)| path.is_answered()).map(|(node, _)| *node);
-        let unheard = answering.filter(|node| roster.keys().all(|process| process.node != *node));
-        let unheard =
-            unheard.map(|node| (node, before.unheard.get(&node).map_or(1, |it| it.saturating_add(1)))).collect();
-        let of = |process: Process| {
-            let overdue = clock::micros(staleness.of(&process).saturating_sub(core.config.timing.gossip * 2));
-            Some((process, Report { overdue, ..roster.get(&process)?.report.clone() }))
-        };
-        let mut reports: BTreeMap<Process, Report> = live.into_iter().filter_map(of).collect();
+        let unheard = count_unheard(&own, &roster, &before);
+        let mut reports = BTreeMap::new();
+        for process in live {
+            let Some(seen) = roster.get(&process) else { continue };
+            let overdue = whole_micros(staleness.of(&process).saturating_sub(core.config.timing.gossip * 2));
+            reports.insert(process, Report { overdue, ..seen.report.clone() });
+        }
         let mut peer_delays = before.peer_delays.clone();
-        peer_delays.extend(
-            reports.iter().map(|(process, report)| (process.node, report.scheduling.longest.min(MAX_PEER_DELAY))),
-        );
+        for (process, report) in &reports {
+            peer_delays.insert(process.node, report.scheduling.longest.min(MAX_PEER_DELAY));
+        }
         peer_delays.retain(|node, _| *node != core.node() && core.catalog.state().node(*node).is_some());
-        reports.insert(core.process, own);
+        reports.insert(core.process(), own);
         let assessment = monitor.observe(&reports);
         let now = Arc::new(Observation { assessment, reports, unheard, own_delay: scheduling.longest, peer_delays });
         *core.health.latest.lock() = Arc::clone(&now);
         core.review_links();
-        if (&now.assessment.impaired, &now.assessment.apart) != (&before.assessment.impaired, &before.assessment.apart)
-        {
+        if now.assessment.impaired != before.assessment.impaired || now.assessment.apart != before.assessment.apart {
             core.liveness.notify();
         }
-        alarms::log_changes(&core, &before, &now);
+        alarms::log_changes(&core.catalog, &before, &now);
     }
+}
+
+/// The next value of [`Observation::unheard`].
+fn count_unheard(own: &Report, roster: &Roster, before: &Observation) -> BTreeMap<NodeId, u64> {
+    let mut unheard = BTreeMap::new();
+    for (node, path) in &own.paths {
+        if path.is_answered() && roster.keys().all(|process| process.node != *node) {
+            let count = before.unheard.get(node).copied().unwrap_or(0);
+            unheard.insert(*node, count.saturating_add(1));
+        }
+    }
+    unheard
+}
+
+/// Rounds down to the resolution of gossip, so that this node judges its own report as the other nodes do.
+fn whole_micros(duration: Duration) -> Duration {
+    Duration::from_micros(clock::micros(duration))
 }
 
 fn measure(core: &Core, gossip: &Gossip, scheduling: SchedulingDelay) -> Report {
@@ -216,29 +253,35 @@ fn measure(core: &Core, gossip: &Gossip, scheduling: SchedulingDelay) -> Report 
             *path = Path::Lossy(percent);
         }
     }
-    let expired_for = clock::now().micros_since(*core.lease.borrow());
+    let expired_for = core.lease.expired_for();
     Report {
         sync: core.health.disk.lock().sample(),
-        tolerance: clock::micros(core.config.timing.tolerance),
-        lease_gap: if *core.lease_released.borrow() { 0 } else { expired_for.div_ceil(1_000_000).min(MAX_LEASE_GAP) },
+        tolerance: whole_micros(core.config.timing.tolerance),
+        lease_gap: if core.lease.is_released() { Duration::ZERO } else { lease_gap(expired_for) },
         has_gossip_backlog: core.health.exchanges.has_backlog(),
         scheduling,
-        overdue: 0,
+        overdue: Duration::ZERO,
         paths,
-        links: core.links.lock().clone(),
+        links: core.health.links(),
     }
 }
 
 /// Whether a report differs enough from the published one. Latencies vary all the time, and every change is gossiped.
 fn is_news(own: &Report, published: &Report) -> bool {
-    let differs = |one: u64, other: u64| one.abs_diff(other) > NOTABLE_CHANGE.max(one.max(other) / 8);
+    let differs = |one: Duration, other: Duration| one.abs_diff(other) > NOTABLE_CHANGE.max(one.max(other) / 8);
     let has_changed = |(node, path): (&NodeId, &Path)| match (path, published.paths.get(node)) {
         (Path::RoundTrip(one), Some(Path::RoundTrip(other))) => differs(*one, *other),
         (path, before) => Some(path) != before,
     };
-    own.sync.zip(published.sync).map_or(own.sync != published.sync, |(one, other)| differs(one, other))
-        || (own.tolerance, own.lease_gap, own.has_gossip_backlog, own.paths.len())
-            != (published.tolerance, published.lease_gap, published.has_gossip_backlog, published.paths.len())
+    let sync_has_changed = match (own.sync, published.sync) {
+        (Some(one), Some(other)) => differs(one, other),
+        (one, other) => one != other,
+    };
+    sync_has_changed
+        || own.tolerance != published.tolerance
+        || own.lease_gap != published.lease_gap
+        || own.has_gossip_backlog != published.has_gossip_backlog
+        || own.paths.len() != published.paths.len()
         || differs(own.scheduling.longest, published.scheduling.longest)
         || differs(own.scheduling.recurring, published.scheduling.recurring)
         || own.paths.iter().any(has_changed)

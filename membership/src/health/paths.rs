@@ -30,21 +30,49 @@ const MAX_EXTENSION: Duration = Duration::from_secs(10);
 /// The body of a probe. It fills a packet of a typical network.
 static LARGE: [u8; 1_500] = [0; 1_500];
 
+/// The state of the path to each other node.
 #[derive(Default)]
-pub(super) struct Paths(Mutex<BTreeMap<NodeId, Result<Gauge, Path>>>);
+pub(super) struct Paths(Mutex<BTreeMap<NodeId, PathState>>);
+
+enum PathState {
+    Working(Gauge),
+    Failed(Path),
+}
 
 impl Paths {
+    /// Takes a sample of each path. A working path is left out until its first probe has ended.
     pub(super) fn sample(&self) -> BTreeMap<NodeId, Path> {
-        let sample = |(node, state): (&NodeId, &mut Result<Gauge, Path>)| match state {
-            Ok(gauge) => Some((*node, Path::RoundTrip(gauge.sample()?))),
-            Err(failure) => Some((*node, *failure)),
-        };
-        self.0.lock().iter_mut().filter_map(sample).collect()
+        let mut paths = BTreeMap::new();
+        for (node, state) in self.0.lock().iter_mut() {
+            let path = match state {
+                PathState::Working(gauge) => gauge.sample().map(Path::RoundTrip),
+                PathState::Failed(failure) => Some(*failure),
+            };
+            if let Some(path) = path {
+                paths.insert(*node, path);
+            }
+        }
+        paths
+    }
+
+    fn set(&self, node: NodeId, state: PathState) {
+        self.0.lock().insert(node, state);
+    }
+
+    fn forget(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
+
+    fn count(&self) -> usize {
+        self.0.lock().len()
     }
 
     /// Applies a change to the gauge of a path that works.
     fn with_gauge<T>(&self, node: NodeId, change: impl FnOnce(&mut Gauge) -> T) -> Option<T> {
-        self.0.lock().get_mut(&node)?.as_mut().ok().map(change)
+        match self.0.lock().get_mut(&node)? {
+            PathState::Working(gauge) => Some(change(gauge)),
+            PathState::Failed(_) => None,
+        }
     }
 }
 
@@ -56,7 +84,7 @@ pub(super) async fn probe_all(core: Arc<Core>) {
         let nodes: Vec<NodeId> = peers.borrow_and_update().iter().map(|(node, _)| *node).collect();
         for (node, task) in tasks.extract_if(.., |node, _| !nodes.contains(node)) {
             task.abort();
-            core.health.paths.0.lock().remove(&node);
+            core.health.paths.forget(node);
         }
         for node in nodes {
             tasks
@@ -80,14 +108,14 @@ async fn follow(core: Arc<Core>, node: NodeId) {
             Err(failure) => failure,
             Ok(()) if echo(&core, &mut client, node, &LARGE).await.is_err() => Path::DropsLargePackets,
             Ok(()) => {
-                paths.0.lock().insert(node, Ok(Gauge::default()));
+                paths.set(node, PathState::Working(Gauge::default()));
                 let failure = time_until_failure(&core, &mut client, node).await;
-                paths.0.lock().insert(node, Err(failure));
+                paths.set(node, PathState::Failed(failure));
                 // A new connection shows the cause.
                 continue;
             }
         };
-        paths.0.lock().insert(node, Err(failure));
+        paths.set(node, PathState::Failed(failure));
         clock::tick(INTERVAL).await;
     }
 }
@@ -99,8 +127,9 @@ async fn time_until_failure(core: &Core, client: &mut Client, node: NodeId) -> P
         if let Err(failure) = echo(core, client, node, &LARGE).await {
             return failure;
         }
-        let is_slow = paths.with_gauge(node, Gauge::end).is_some_and(|time| time > core.config.timing.tolerance);
-        let peers = if is_slow { 1 } else { u32::try_from(paths.0.lock().len()).unwrap_or(1) };
+        let round_trip = paths.with_gauge(node, Gauge::end);
+        let is_slow = round_trip.is_some_and(|time| time > core.config.timing.tolerance);
+        let peers = if is_slow { 1 } else { u32::try_from(paths.count()).unwrap_or(1) };
         clock::tick(INTERVAL * peers.div_ceil(NODES_PER_INTERVAL).max(1)).await;
     }
 }
@@ -108,7 +137,7 @@ async fn time_until_failure(core: &Core, client: &mut Client, node: NodeId) -> P
 async fn echo(core: &Core, client: &mut Client, node: NodeId, body: &'static [u8]) -> Result<(), Path> {
     let request = Payload { header: Some(core.peers.header(node)), body: body.into(), ..Payload::default() };
     // A request on a new connection takes two round trips.
-    let extension = MAX_EXTENSION.min(Duration::from_micros(core.health.latest().delay_with(node)) * 2);
+    let extension = MAX_EXTENSION.min(core.health.latest().delay_with(node).saturating_mul(2));
     match timeout(TIMEOUT.max(core.config.timing.lease) + extension, client.echo(request)).await {
         Ok(Ok(_)) => Ok(()),
         // Releases up to 0.4.0 answer like this.

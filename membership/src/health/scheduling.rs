@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use warren_catalog::health::SchedulingDelay;
 
-use crate::clock;
+use super::whole_micros;
 
 /// The number of samples that count. A delay must stay for longer than the latencies and losses that it has caused.
 const WINDOW: usize = 25;
@@ -49,18 +49,18 @@ fn total_wait(statistics: &File) -> Option<Duration> {
     nanos.parse().ok().map(Duration::from_nanos)
 }
 
-/// The scheduling delays of the last observations, in microseconds.
+/// The scheduling delays of the last observations.
 #[derive(Debug, Default)]
-pub(super) struct SchedulingWindow(VecDeque<u64>);
+pub(super) struct SchedulingWindow(VecDeque<Duration>);
 
 impl SchedulingWindow {
     /// Adds the delay of one observation.
     pub(super) fn sample(&mut self, delay: Duration) -> SchedulingDelay {
         self.0.truncate(WINDOW - 1);
-        self.0.push_front(clock::micros(delay));
+        self.0.push_front(whole_micros(delay));
         let mut sorted = Vec::from(self.0.clone());
         sorted.sort_unstable();
-        let reached_by = |samples: usize| sorted.iter().nth_back(samples - 1).copied().unwrap_or(0);
+        let reached_by = |samples: usize| sorted.iter().nth_back(samples - 1).copied().unwrap_or_default();
         SchedulingDelay { longest: reached_by(1), recurring: reached_by(RECURRENCES) }
     }
 }
@@ -74,9 +74,13 @@ mod tests {
     fn only_repeated_pauses_recur_and_all_are_forgotten() {
         let mut window = SchedulingWindow::default();
         let mut sample = |micros| window.sample(Duration::from_micros(micros));
-        assert_eq!([900, 1, 1, 700, 1, 1, 800].map(|micros| sample(micros).recurring), [0, 0, 1, 1, 1, 1, 700]);
-        assert_eq!(sample(1).longest, 900);
-        assert_eq!([1; WINDOW].map(sample).last(), Some(&SchedulingDelay { longest: 1, recurring: 1 }));
+        assert_eq!(
+            [900, 1, 1, 700, 1, 1, 800].map(|micros| sample(micros).recurring),
+            [0, 0, 1, 1, 1, 1, 700].map(Duration::from_micros)
+        );
+        assert_eq!(sample(1).longest, Duration::from_micros(900));
+        let short = Duration::from_micros(1);
+        assert_eq!([1; WINDOW].map(sample).last(), Some(&SchedulingDelay { longest: short, recurring: short }));
     }
 
     #[test]

@@ -8,22 +8,32 @@ use warren_types::Process;
 
 use super::PERIOD;
 
-/// The last heartbeat of each process, and the number of observations since it arrived.
+/// The last heartbeat of each process.
 #[derive(Debug, Default)]
-pub(super) struct Staleness(BTreeMap<Process, (u64, u32)>);
+pub(super) struct Staleness(BTreeMap<Process, LastHeartbeat>);
+
+#[derive(Debug)]
+struct LastHeartbeat {
+    heartbeat: u64,
+    /// The number of observations since it arrived.
+    age: u32,
+}
 
 impl Staleness {
     /// Adds an observation of these heartbeats, and forgets all other processes.
     pub(super) fn observe(&mut self, heartbeats: BTreeMap<Process, u64>) {
-        let aged = |(process, heartbeat)| {
-            let unchanged = self.0.get(&process).filter(|(known, _)| *known == heartbeat);
-            (process, (heartbeat, unchanged.map_or(0, |(_, age)| age.saturating_add(1))))
-        };
-        self.0 = heartbeats.into_iter().map(aged).collect();
+        let before = std::mem::take(&mut self.0);
+        for (process, heartbeat) in heartbeats {
+            let age = match before.get(&process) {
+                Some(last) if last.heartbeat == heartbeat => last.age.saturating_add(1),
+                _ => 0,
+            };
+            self.0.insert(process, LastHeartbeat { heartbeat, age });
+        }
     }
 
     /// How long this node has run without a new heartbeat of the process.
     pub(super) fn of(&self, process: &Process) -> Duration {
-        PERIOD * self.0.get(process).map_or(0, |(_, age)| *age)
+        PERIOD * self.0.get(process).map_or(0, |last| last.age)
     }
 }

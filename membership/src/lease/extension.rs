@@ -32,7 +32,7 @@ async fn regulate(core: &Core) {
     let mut regulator = None;
     loop {
         clock::tick(TICK).await;
-        if core.leading().is_none() || !core.catalog.is_current() || core.is_stopping() {
+        if core.leading().is_none() || !core.catalog.is_current() || core.lifecycle.is_stopping() {
             regulator = None;
             continue;
         }
@@ -56,7 +56,7 @@ async fn wanted(core: &Core) -> Duration {
     }
     let echo = |node: NodeId| {
         let mut client = core.peers.client(node).ok()?;
-        let request = core.request_to(node);
+        let request = core.peers.request_to(node);
         Some(async move { drop(client.echo(request).await) })
     };
     let others = core.liveness.live_list().into_iter().map(|process| process.node).filter(|node| *node != core.node());

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use warren_peer::catalog::{AppliedReport, LeaseRequest};
 use warren_replication::lease;
-use warren_types::Moment;
 
 use crate::clock;
 use crate::core::Core;
@@ -23,7 +22,7 @@ const LEASES_PER_TIMEOUT: u32 = 3;
 /// Renews the lease until it is released.
 pub(crate) async fn keep(core: Arc<Core>) {
     let period = core.config.timing.renewal();
-    let mut lease_released = core.lease_released.subscribe();
+    let mut lease_released = core.lease.watch_release();
     loop {
         // All nodes renew at the same tick, so that their requests share a round.
         let next_tick = Instant::now() + (period - clock::since_tick(period));
@@ -53,7 +52,7 @@ async fn renew(core: Arc<Core>) -> Result<(), Denied> {
     let response = core.delays.timeout(core.config.timing.lease * LEASES_PER_TIMEOUT, obtain(&core)).await;
     response.map_err(|_| Denied::Unavailable("no response".to_owned()))??;
     core.delays.renewed(began);
-    core.lease_start.send_modify(|latest| *latest = Some(start).max(*latest));
+    core.lease.record_renewal(start);
     update_expiry(&core);
     Ok(())
 }
@@ -68,17 +67,10 @@ pub(crate) async fn follow_extension(core: Arc<Core>) {
 
 fn update_expiry(core: &Core) {
     // Read first, so that the extension is not older than the read index of this lease.
-    let Some(start) = *core.lease_start.borrow() else { return };
+    let Some(start) = core.lease.start() else { return };
     let extension = core.catalog.lease_extension().borrow().granted;
     let until = start.plus_micros(lease::usable(clock::micros(core.config.timing.lease) + extension));
-    core.lease.send_if_modified(|current| {
-        // Checked while `lease` is locked, so that a released lease is never extended.
-        let longer = until > *current && !*core.lease_released.borrow();
-        if longer {
-            *current = until;
-        }
-        longer
-    });
+    core.lease.extend_to(until);
 }
 
 /// Requests a lease from the leader, and waits until it is valid.
@@ -87,10 +79,10 @@ async fn obtain(core: &Core) -> Result<(), Denied> {
     let index = *applied.borrow();
     let leader = core.leader().ok_or_else(|| Denied::Unavailable("no leader is known".to_owned()))?;
     let read_index = if leader == core.node() {
-        core.grant(core.process, index).await?
+        core.grant(core.process(), index).await?
     } else {
         let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
-        let process = Some(to_wire(core.process, Some(core.peers.header(leader))));
+        let process = Some(to_wire(core.process(), Some(core.peers.header(leader))));
         client.lease(LeaseRequest { process, applied: index }).await?.into_inner().read_index
     };
     warren_tasks::delays::point("lease-grant").await;
@@ -121,19 +113,12 @@ pub(crate) async fn report(core: Arc<Core>) {
 async fn send_report(core: &Core, index: u64) -> Result<(), Denied> {
     let Some(leader) = core.leader() else { return Ok(()) };
     if leader == core.node() {
-        return core.record_applied(core.process, index);
+        return core.record_applied(core.process(), index);
     }
     let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
-    let process = Some(to_wire(core.process, Some(core.peers.header(leader))));
+    let process = Some(to_wire(core.process(), Some(core.peers.header(leader))));
     client.applied(AppliedReport { process, applied: index }).await?;
     Ok(())
-}
-
-/// Gives up this node's lease permanently. Returns `false` if it was already given up.
-pub(crate) fn give_up(core: &Core) -> bool {
-    let is_first = !core.lease_released.send_replace(true);
-    core.lease.send_replace(Moment(0));
-    is_first
 }
 
 /// Notifies the leader that this node no longer uses its lease.
@@ -141,10 +126,10 @@ pub(crate) async fn release(core: &Core) {
     let Some(leader) = core.leader() else { return };
     let request = async {
         if leader == core.node() {
-            return core.record_released(core.process);
+            return core.record_released(core.process());
         }
         let mut client = core.peers.client(leader).map_err(|error| Denied::Unavailable(error.to_string()))?;
-        client.release(to_wire(core.process, Some(core.peers.header(leader)))).await?;
+        client.release(to_wire(core.process(), Some(core.peers.header(leader)))).await?;
         Ok(())
     };
     if let Ok(Err(error)) = timeout(core.config.timing.lease, request).await {

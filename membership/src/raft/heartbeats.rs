@@ -15,7 +15,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let Some(raft) = core.raft() else { return };
     let mut metrics = raft.server_metrics();
     while metrics.wait_for(|metrics| metrics.state.is_leader()).await.is_ok() {
-        until_due(core.config.timing.heartbeat, || core.rounds.last_start()).await;
+        until_due(core.config.timing.heartbeat, || core.grants.rounds().last_start()).await;
         // Raft ignores this if the node no longer leads.
         if raft.trigger().heartbeat().await.is_err() {
             return;

@@ -69,6 +69,12 @@ impl Catalog {
         self.applied.subscribe()
     }
 
+    /// Waits until this node has applied the catalog up to an index.
+    pub(crate) async fn await_applied(&self, index: u64) {
+        // This fails only when the node stops.
+        let _ = self.applied().wait_for(|applied| *applied >= index).await;
+    }
+
     /// Subscribes to the registration, impairment and removal of nodes.
     pub(crate) fn nodes(&self) -> watch::Receiver<()> {
         self.nodes.subscribe()

@@ -1,7 +1,6 @@
 //! Raft's calls to the other nodes, over the channels of [`Peers`](crate::peers::Peers).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, Unreachable};
@@ -71,7 +70,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed<RaftError<u64>>> {
-        if self.core.is_giving_way.load(Ordering::Relaxed) {
+        if self.core.succession.is_giving_way() {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("this leader is giving way"))));
         }
         self.call(Call::Append, &request).await
@@ -95,7 +94,7 @@ impl RaftNetwork<TypeConfig> for Connection {
     ) -> Result<VoteResponse<u64>, Failed<RaftError<u64>>> {
         let response: VoteResponse<u64> = self.call(Call::Vote, &request).await?;
         if response.last_log_id > request.last_log_id {
-            self.core.log_is_behind.store(true, Ordering::Relaxed);
+            self.core.succession.note_log_is_behind();
         }
         Ok(response)
     }

@@ -9,7 +9,6 @@ use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{CommittedLeaderId, RaftSnapshotBuilder};
 use tempfile::TempDir;
-use tokio::sync::mpsc;
 use warren_catalog::State;
 use warren_trust::Trust;
 use warren_types::Process;
@@ -20,7 +19,9 @@ use super::snapshots::pack;
 use super::{LogId, SnapshotMeta, StorageError, TypeConfig};
 use crate::config::{MembershipConfig, Timing};
 use crate::core::{Core, Parts};
+use crate::identity::Identity;
 use crate::peers::Peers;
+use crate::propose::Proposals;
 
 struct Builder;
 
@@ -54,12 +55,10 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
             Process { node: database.node(), incarnation: database.incarnation(), boot: database.next_boot().unwrap() };
         let core = Core::new(Parts {
             config,
-            process,
-            address,
+            identity: Identity::new(process, address),
             database: database.clone(),
             peers: Arc::new(Peers::new(process.node, None, Trust::everybody(), Timing::default().lease)),
-            proposals: mpsc::channel(1).0,
-            writes: mpsc::channel(1).0,
+            proposals: Proposals::new().0,
         });
         Ok((dir, Log::new(database), Machine::load(Arc::new(core))?))
     }

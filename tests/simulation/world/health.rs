@@ -1,15 +1,16 @@
 //! What the nodes measure, and the real health model on top of it (§6.13).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use warren_catalog::health::{MAX_LEASE_GAP, Path, Report};
+use warren_catalog::health::{self, Path, Report};
 use warren_types::{NodeId, Process};
 
 use super::{Event, MS, World};
 use crate::history::Limp;
 
 /// The default of `cluster.latency-tolerance`.
-const TOLERANCE: u64 = 40 * MS;
+const TOLERANCE: Duration = Duration::from_millis(40);
 
 impl World {
     fn limp(&self, node: usize) -> Option<Limp> {
@@ -46,7 +47,7 @@ impl World {
         let id = |other: usize| NodeId(other as u64 + 1);
         let others = (0..self.nodes.len()).filter(|it| *it != node);
         let path = |other: usize| match self.net.flows_both(node, other, self.now) {
-            true => Path::RoundTrip(MS + self.network_delay(node) + self.network_delay(other)),
+            true => Path::RoundTrip(Duration::from_micros(MS + self.network_delay(node) + self.network_delay(other))),
             false => Path::Silent,
         };
         let paths = others.clone().map(|other| (id(other), path(other))).collect();
@@ -55,8 +56,8 @@ impl World {
             link.up[end]
         };
         let links = Some(others.filter(is_linked).map(id).collect());
-        let sync = 2 * MS + self.sync_delay(node);
-        let lease_gap = expired_for.div_ceil(1_000 * MS).min(MAX_LEASE_GAP);
+        let sync = Duration::from_micros(2 * MS + self.sync_delay(node));
+        let lease_gap = health::lease_gap(Duration::from_micros(expired_for));
         Some((process, Report { sync: Some(sync), tolerance: TOLERANCE, lease_gap, paths, links, ..Report::default() }))
     }
 

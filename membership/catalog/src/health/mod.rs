@@ -7,9 +7,11 @@
 mod monitor;
 mod scheduling;
 mod symptoms;
+mod wire;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use warren_types::NodeId;
@@ -18,26 +20,36 @@ pub use monitor::{Assessment, Monitor};
 pub use scheduling::{SchedulingDelay, explained_observations};
 pub use symptoms::{Finding, Port, Symptom};
 
-/// The highest [`Report::lease_gap`]. A node that has had no lease for this many seconds is down, whatever the cause.
-pub const MAX_LEASE_GAP: u64 = 5;
+/// The highest [`Report::lease_gap`]. A node that has had no lease for this long is down, whatever the cause.
+pub const MAX_LEASE_GAP: Duration = Duration::from_secs(5);
 
-/// What one node has measured. Times are in microseconds. The field names are part of the wire format.
+/// The [`Report::lease_gap`] of a node whose lease ended this long ago.
+#[must_use]
+pub fn lease_gap(expired_for: Duration) -> Duration {
+    let gap = expired_for.min(MAX_LEASE_GAP);
+    if gap.subsec_nanos() == 0 { gap } else { Duration::from_secs(gap.as_secs() + 1) }
+}
+
+/// What one node has measured. The field names are part of the wire format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
     /// How long its disk takes for a small write and its sync.
-    pub sync: Option<u64>,
+    #[serde(with = "wire::optional_micros")]
+    pub sync: Option<Duration>,
     /// A latency up to this is never a symptom, for its disk or for its connections.
-    pub tolerance: u64,
-    /// The seconds without a lease, rounded up, and at most [`MAX_LEASE_GAP`].
-    pub lease_gap: u64,
+    #[serde(with = "wire::micros")]
+    pub tolerance: Duration,
+    /// The time without a lease, rounded up to whole seconds, and at most [`MAX_LEASE_GAP`].
+    #[serde(with = "wire::seconds")]
+    pub lease_gap: Duration,
     /// Whether it has recently read gossip too slowly. Its own socket may then have dropped datagrams.
     pub has_gossip_backlog: bool,
     /// How long it has been kept from running. Releases up to 0.5.0 report no delay.
     pub scheduling: SchedulingDelay,
     /// For how long its gossip has been overdue at the observer. It may be in a pause that it cannot report yet.
     #[serde(skip)]
-    pub overdue: u64,
+    pub overdue: Duration,
     /// The state of its connections to the other nodes' membership ports.
     pub paths: BTreeMap<NodeId, Path>,
     /// The nodes from which it receives data on the replication port. All releases gossip this separately.
@@ -47,7 +59,7 @@ pub struct Report {
 
 impl Report {
     /// The longest time for which the node has, or may have, recently been kept from running.
-    fn possible_delay(&self) -> u64 {
+    fn possible_delay(&self) -> Duration {
         self.scheduling.longest.max(self.overdue)
     }
 }
@@ -56,8 +68,8 @@ impl Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Path {
-    /// Requests are answered, usually within this many microseconds.
-    RoundTrip(u64),
+    /// Requests are answered, usually within this time.
+    RoundTrip(#[serde(with = "wire::micros")] Duration),
     /// Requests are answered, but this percentage of the datagrams is not.
     Lossy(u8),
     /// Only requests that fit into a small packet are answered.
@@ -69,6 +81,23 @@ pub enum Path {
 }
 
 impl Path {
+    /// The latency, if the path has no fault.
+    #[must_use]
+    pub const fn round_trip(self) -> Option<Duration> {
+        match self {
+            Self::RoundTrip(time) => Some(time),
+            _ => None,
+        }
+    }
+
+    /// The percentage of lost datagrams, if the path is lossy.
+    const fn loss(self) -> Option<u8> {
+        match self {
+            Self::Lossy(percent) => Some(percent),
+            _ => None,
+        }
+    }
+
     /// Whether a process responds.
     #[must_use]
     pub const fn is_answered(self) -> bool {

@@ -3,6 +3,7 @@
 //! Time is counted in observations, so a process that was suspended draws no conclusion from its own absence.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use warren_types::{NodeId, Process};
 
@@ -74,8 +75,8 @@ impl Assessment {
 }
 
 impl Monitor {
-    /// The time between two observations, in microseconds.
-    pub const PERIOD: u64 = 200_000;
+    /// The time between two observations.
+    pub const PERIOD: Duration = Duration::from_millis(200);
 
     /// Adds the current reports of all live processes.
     pub fn observe(&mut self, live: &BTreeMap<Process, Report>) -> Assessment {
@@ -87,9 +88,11 @@ impl Monitor {
         self.update_trends(&reports);
         let mut assessment = Assessment { findings: self.findings(), ..Assessment::default() };
         for process in live.keys() {
-            let current = reports.contains_key(&process.node).then(|| self.impairment(process.node, &reports));
-            let impairment = self.with_recovery(*process, current.flatten());
-            assessment.impaired.extend(impairment.map(|impairment| (*process, impairment)));
+            let is_judged = reports.contains_key(&process.node);
+            let current = if is_judged { self.impairment(process.node, &reports) } else { None };
+            if let Some(impairment) = self.with_recovery(*process, current) {
+                assessment.impaired.insert(*process, impairment);
+            }
         }
         self.recoveries.retain(|_, recovery| self.now < recovery.end + RELAPSE_WITHIN);
         // The symptoms of one fault begin to persist at slightly different times. Until all do, the first must not be
@@ -129,14 +132,18 @@ impl Monitor {
     fn update_trends(&mut self, reports: &Reports<'_>) {
         let present = self.unexplained_symptoms(reports);
         self.trends.retain(|subject, trend| {
-            trend.score -= u8::from(!present.contains_key(subject));
+            if !present.contains_key(subject) {
+                trend.score -= 1;
+            }
             trend.score > 0 && subject.nodes().iter().all(|node| reports.contains_key(node))
         });
         for (subject, symptom) in present {
             let trend = self.trends.entry(subject).or_insert(Trend { symptom, score: 0, persists: false });
             trend.symptom = symptom;
             trend.score = PERSISTENCE.min(trend.score + 1);
-            trend.persists |= trend.score == PERSISTENCE;
+            if trend.score == PERSISTENCE {
+                trend.persists = true;
+            }
         }
     }
 
@@ -170,9 +177,9 @@ impl Monitor {
             !self.well_connected(reports, fault, Self::persists).contains(&node)
                 && !self.well_connected(reports, fault, Self::is_suspected).is_empty()
         };
-        let lease_gap = if self.persists(Subject::Lease(node)) { reports[&node].lease_gap } else { 0 };
+        let lease_gap = if self.persists(Subject::Lease(node)) { reports[&node].lease_gap } else { Duration::ZERO };
         let is_cut_off = is_outlier(Subject::Broken);
-        if lease_gap >= MAX_LEASE_GAP || (lease_gap > 0 && is_cut_off) {
+        if lease_gap >= MAX_LEASE_GAP || (!lease_gap.is_zero() && is_cut_off) {
             Some(Impairment::Down)
         } else if is_cut_off {
             Some(Impairment::CutOff)
@@ -189,7 +196,8 @@ impl Monitor {
     fn with_recovery(&mut self, process: Process, impairment: Option<Impairment>) -> Option<Impairment> {
         let now = self.now;
         if impairment.is_none() {
-            return self.recoveries.get(&process).filter(|it| now < it.end).map(|_| Impairment::Recovering);
+            let is_recovering = self.recoveries.get(&process).is_some_and(|recovery| now < recovery.end);
+            return is_recovering.then_some(Impairment::Recovering);
         }
         let recovery = self.recoveries.entry(process).or_insert(Recovery { length: FIRST_RECOVERY, end: u64::MAX });
         if recovery.end <= now {

@@ -5,7 +5,7 @@ use warren_types::Process;
 use super::*;
 use crate::tests::process;
 
-const MS: u64 = 1_000;
+const MS: Duration = Duration::from_millis(1);
 /// Enough observations for a symptom to persist, or to end.
 const A_WHILE: usize = 10;
 
@@ -42,7 +42,7 @@ impl Cluster {
         self.report(from).paths.insert(NodeId(to), path);
     }
 
-    fn set_delay(&mut self, node: u64, longest: u64, recurring: u64) {
+    fn set_delay(&mut self, node: u64, longest: Duration, recurring: Duration) {
         self.report(node).scheduling = SchedulingDelay { longest, recurring };
     }
 
@@ -94,7 +94,7 @@ fn a_disk_stays_slow_when_one_of_the_two_others_is_gone() {
 fn no_node_is_impaired_if_most_are_slow_or_the_latency_is_tolerated() {
     for syncs in [[900, 900, 900], [900, 300, 2], [39, 1, 1], [150, 50, 50]] {
         let mut cluster = Cluster::of(3);
-        (1..).zip(syncs).for_each(|(node, sync)| cluster.report(node).sync = Some(sync * MS));
+        (1..).zip(syncs).for_each(|(node, sync)| cluster.report(node).sync = Some(Duration::from_millis(sync)));
         assert_eq!(cluster.impaired_after(100), [], "{syncs:?}");
     }
     for path in [Path::RoundTrip(500 * MS), Path::Lossy(30), Path::Silent] {
@@ -159,7 +159,7 @@ fn one_cut_link_impairs_no_node_but_moves_the_catalog_to_the_third() {
 #[test]
 fn a_node_is_down_if_it_alone_stays_without_a_lease() {
     let mut cluster = Cluster::of(3);
-    cluster.report(1).lease_gap = MAX_LEASE_GAP - 1;
+    cluster.report(1).lease_gap = MAX_LEASE_GAP - Duration::from_secs(1);
     assert_eq!(cluster.impaired_after(A_WHILE), []);
     cluster.report(1).lease_gap = MAX_LEASE_GAP;
     assert_eq!(cluster.impaired_after(1), [(1, Impairment::Down)]);
@@ -178,7 +178,8 @@ fn a_restarted_node_gets_time_to_connect() {
     assert_eq!(cluster.impaired_after(A_WHILE), [(3, Impairment::CutOff)]);
 }
 
-const BAD_PATHS: [Path; 4] = [Path::RoundTrip(2_000 * MS), Path::Lossy(60), Path::DropsLargePackets, Path::Silent];
+const BAD_PATHS: [Path; 4] =
+    [Path::RoundTrip(Duration::from_secs(2)), Path::Lossy(60), Path::DropsLargePackets, Path::Silent];
 
 #[test]
 fn starvation_of_all_nodes_is_named_and_moves_nothing() {
@@ -203,7 +204,7 @@ fn a_first_pause_is_no_symptom_before_or_after_it_is_reported() {
             cluster.report(3).overdue += Monitor::PERIOD;
             assert_eq!(cluster.after(1).findings, [], "{path:?}");
         }
-        cluster.report(3).overdue = 0;
+        cluster.report(3).overdue = Duration::ZERO;
         cluster.set_delay(3, 20 * Monitor::PERIOD, MS);
         assert_eq!(cluster.after(25).findings, [], "{path:?}");
     }
@@ -249,4 +250,27 @@ fn a_busy_machine_only_postpones_the_verdict_on_a_real_fault() {
     cluster.set_delay(2, 200 * MS, 150 * MS);
     cluster.report(2).sync = Some(100 * MS);
     assert_eq!(cluster.impaired_after(2 * A_WHILE), [(2, Impairment::SlowDisk)]);
+}
+
+#[test]
+fn durations_are_gossiped_as_plain_numbers() {
+    let report = Report {
+        sync: Some(2 * MS),
+        tolerance: 40 * MS,
+        lease_gap: lease_gap(1_001 * MS),
+        scheduling: SchedulingDelay { longest: 3 * MS, recurring: MS },
+        ..Report::default()
+    };
+    let json = concat!(
+        r#"{"sync":2000,"tolerance":40000,"lease_gap":2,"has_gossip_backlog":false,"#,
+        r#""scheduling":{"longest":3000,"recurring":1000},"paths":{}}"#,
+    );
+    assert_eq!(serde_json::to_string(&report).unwrap(), json);
+    assert_eq!(serde_json::from_str::<Report>(json).unwrap(), report);
+    assert_eq!(serde_json::from_str::<Report>(r#"{"sync":null}"#).unwrap(), Report::default());
+    assert_eq!(serde_json::from_str::<Report>("{}").unwrap(), Report::default());
+
+    let json = r#"{"round-trip":1000}"#;
+    assert_eq!(serde_json::to_string(&Path::RoundTrip(MS)).unwrap(), json);
+    assert_eq!(serde_json::from_str::<Path>(json).unwrap(), Path::RoundTrip(MS));
 }
