@@ -270,7 +270,7 @@ async fn remove_dismissed(core: &Core) -> Result<(), Denied> {
             true => ChangeMembers::RemoveVoters([node.0].into()),
             false => ChangeMembers::RemoveNodes([node.0].into()),
         };
-        core.handles.until_deposed(raft.change_membership(change, false)).await?;
+        core.handles.change_members(change, false).await?;
     }
     Ok(())
 }

@@ -216,7 +216,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     // A change of voters has two steps (joint consensus). If the leader failed between them, every decision still needs
     // a majority of the former voters too.
     if raft.server_metrics().borrow().membership_config.membership().get_joint_config().len() > 1 {
-        core.handles.until_deposed(raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true)).await?;
+        core.handles.change_members(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await?;
         tracing::info!("completed an interrupted change of the catalog's voters");
         return Ok(());
     }
@@ -248,9 +248,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
             matched.is_some_and(|matched| matched.index + MAX_LEARNER_LAG >= last && matched.index >= changed)
         };
         if let Some(learner) = learners.into_iter().find(caught_up) {
-            core.handles
-                .until_deposed(raft.change_membership(ChangeMembers::AddVoterIds([learner].into()), true))
-                .await?;
+            core.handles.change_members(ChangeMembers::AddVoterIds([learner].into()), true).await?;
             let node = core.catalog.state().name_of(NodeId(learner));
             tracing::info!(node, "promoted a node to catalog voter");
         }
@@ -261,7 +259,7 @@ pub(crate) async fn adjust_voters(core: &Core) -> Result<(), Denied> {
     let surplus = surplus.min_by_key(|id| (!emptied.contains(id), live(*id), !decommissioned.contains(id)));
     let keeps_majority = |gone: &u64| voters.iter().filter(|id| *id != gone && live(**id)).count() * 2 >= voters.len();
     if let Some(surplus) = surplus.filter(keeps_majority) {
-        core.handles.until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([surplus].into()), true)).await?;
+        core.handles.change_members(ChangeMembers::RemoveVoters([surplus].into()), true).await?;
     }
     Ok(())
 }

@@ -84,6 +84,18 @@ impl Handles {
         }
     }
 
+    /// Changes the Raft membership; the caller holds [`Self::lock_members`]. With `retain`, a removed voter stays as a
+    /// learner.
+    pub(crate) async fn change_members(
+        &self,
+        change: ChangeMembers<u64, BasicNode>,
+        retain: bool,
+    ) -> Result<(), Denied> {
+        let raft = self.raft().ok_or(Denied::NotLeader)?;
+        self.until_deposed(raft.change_membership(change, retain)).await?;
+        Ok(())
+    }
+
     /// An index at or above all that were committed before the call. A majority confirms that this node still leads.
     pub(crate) async fn read_index(&self) -> Result<u64, Denied> {
         match self.raft().ok_or(Denied::NotLeader)?.get_read_log_id().await {
@@ -157,11 +169,8 @@ impl Core {
             })
         };
         let period = self.config.timing.renewal();
-        let confirmed = self
-            .grants
-            .rounds()
-            .join(rounds::delay(period, clock::since_tick(period)), self.handles.read_index())
-            .await;
+        let delay = rounds::delay(period, clock::since_tick(period));
+        let confirmed = self.grants.rounds().join(delay, self.handles.read_index()).await;
         self.grants.change(|table| match confirmed {
             Ok(read) => table.confirm(grant, read),
             Err(_) => table.refuse(grant),
@@ -226,13 +235,9 @@ impl Core {
                 if voters.len() == 1 {
                     return Err(Denied::Refused("the only voter of the catalog cannot lose its disk".to_owned()));
                 }
-                self.handles
-                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false))
-                    .await?;
+                self.handles.change_members(ChangeMembers::RemoveVoters([id].into()), false).await?;
             } else {
-                self.handles
-                    .until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false))
-                    .await?;
+                self.handles.change_members(ChangeMembers::RemoveNodes([id].into()), false).await?;
             }
         }
         let added = self.handles.until_deposed(raft.add_learner(id, BasicNode::new(address), false)).await?;
@@ -325,9 +330,7 @@ impl Core {
             let _guard = self.handles.lock_members().await;
             if raft.server_metrics().borrow().membership_config.voter_ids().any(|voter| voter == node.0) {
                 self.check_majority_without(raft, node)?;
-                self.handles
-                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), true))
-                    .await?;
+                self.handles.change_members(ChangeMembers::RemoveVoters([node.0].into()), true).await?;
             }
         }
         // The catalog refuses if the node has the last copy of a queue. The node then also stays in Raft.
@@ -336,13 +339,9 @@ impl Core {
             let _guard = self.handles.lock_members().await;
             let membership = raft.server_metrics().borrow().membership_config.clone();
             if membership.voter_ids().any(|voter| voter == node.0) {
-                self.handles
-                    .until_deposed(raft.change_membership(ChangeMembers::RemoveVoters([node.0].into()), false))
-                    .await?;
+                self.handles.change_members(ChangeMembers::RemoveVoters([node.0].into()), false).await?;
             } else if membership.nodes().any(|(member, _)| *member == node.0) {
-                self.handles
-                    .until_deposed(raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), false))
-                    .await?;
+                self.handles.change_members(ChangeMembers::RemoveNodes([node.0].into()), false).await?;
             }
         }
         Ok(outcomes)

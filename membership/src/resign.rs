@@ -108,7 +108,7 @@ async fn resolve_learners(core: &Core) -> Result<(), Denied> {
     let removed: BTreeSet<u64> =
         learners.filter(|id| core.catalog.is_forgotten(NodeId(*id)) && !present.contains(&NodeId(*id))).collect();
     if !removed.is_empty() {
-        core.handles.until_deposed(raft.change_membership(ChangeMembers::RemoveNodes(removed), false)).await?;
+        core.handles.change_members(ChangeMembers::RemoveNodes(removed), false).await?;
     }
     Ok(())
 }

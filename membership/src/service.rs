@@ -206,11 +206,8 @@ impl Catalog for Service {
         let header = self.addressed(request.header)?;
         match self.core.peers.cluster() {
             Some(own) if header.cluster != 0 && header.cluster != own.0 => {
-                return Err(Status::failed_precondition(wrong_cluster(
-                    ClusterId(header.cluster),
-                    own,
-                    self.core.address(),
-                )));
+                let why = wrong_cluster(ClusterId(header.cluster), own, self.core.address());
+                return Err(Status::failed_precondition(why));
             }
             _ => {}
         }

@@ -225,7 +225,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// The next value of [`Observation::unheard`].
+/// Counts one more observation for each node that answers requests but is missing from gossip, and forgets the others.
 fn count_unheard(own: &Report, roster: &Roster, before: &Observation) -> BTreeMap<NodeId, u64> {
     let mut unheard = BTreeMap::new();
     for (node, path) in &own.paths {

@@ -38,7 +38,7 @@ impl OwnLease {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.end() > clock::now()
+        *self.end.borrow() > clock::now()
     }
 
     /// The time since the end of the lease; zero while it is valid.
