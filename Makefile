@@ -22,7 +22,7 @@ POLICY = $(if $(filter 1,$(NODES)),,--policy deploy/policy.toml)
 DEB ?= $(CARGO_TARGET_DIR)/debian
 DIST ?= $(CARGO_TARGET_DIR)/distribution
 
-.PHONY: help cluster build dist-build prerequisites deb dist test suites
+.PHONY: help cluster build dist-build prerequisites deb dist test test-all suites
 
 help: ## List the main targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -32,10 +32,9 @@ cluster: build ## Run three local nodes until Ctrl-C (DATA=data/cluster, NODES=3
 	@exec "$(WARREN)" cluster up --data "$(DATA)" --nodes $(NODES) --all-protocols $(POLICY)
 
 ifeq ($(GIVEN_WARREN),)
-# With a test among its targets, Cargo selects the features that the tests need, so `make test` reuses every crate.
 # Users of earlier releases have the directory `release` in their PATH.
 build: prerequisites ## Build the warren binary quickly, optimizing only the path of a message
-	deploy/cargo.sh build --profile quick --locked --workspace --bin warren --test reference
+	deploy/build.sh --bin warren
 	@mkdir -p "$(CARGO_TARGET_DIR)/release"
 	@ln -sf ../quick/warren "$(CARGO_TARGET_DIR)/release/warren"
 
@@ -60,15 +59,18 @@ dist: dist-build ## Build the packages, the archive and the checksums of a relea
 	@deploy/prerequisites.sh deb
 	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
 
-test: ## Test every feature, or run some suites (SUITE="kafka mqtt", FILTER=text, OPTIONS=arguments, JOBS=4, DRY_RUN=1)
+test: ## Run the main tests, or some suites (SUITE="kafka mqtt", FILTER=text, OPTIONS=arguments, JOBS=4, DRY_RUN=1)
 	@$(RUN) $(or $(SUITE),test)
+
+test-all: ## Test every feature, and run the lints (EXCEPT=suites to leave out)
+	@$(RUN) $@
 
 suites: ## List the suites, each of which is also a target
 	@$(RUN) --list
 
 soak: ## Run the long tests
 slice: ## Run the part of the long tests that CI runs for this commit (SLICE=number)
-check: ## Run the pre-commit checks: formatting, lints, links and unit tests
+check: ## Run the pre-commit checks: formatting, lints and links
 lint: ## Run clippy and ruff
 rust: ## Run the Rust tests: unit tests, doctests, simulations and clusters of processes
 simulate: ## Simulate clusters with injected faults (SEEDS=2000, or MINUTES=10)

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.."
 
 variant=quick
 [[ ! " $* " =~ \ (--release|--profile[\ =](dist|release))\  ]] || variant=complete
-if rocksdb=$(deploy/rocksdb.sh "$variant"); then
+if rocksdb=$(deploy/rocksdb.sh "${ROCKSDB_VARIANT:-$variant}"); then
     export ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1
 else
     echo "deploy/rocksdb.sh has failed; RocksDB's crate will compile the library, which takes much longer" >&2

@@ -151,8 +151,6 @@ page)
     ;;
 rust)
     need strace strace
-    need redis-server redis-server
-    need mariadb-install-db mariadb-server
     ;;
 valgrind)
     need valgrind valgrind

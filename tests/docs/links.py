@@ -6,14 +6,14 @@ references to pages of the documentation. External links are not fetched.
 
 import posixpath
 import re
-import runpy
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from urllib.parse import unquote
 
-from pages import ROOT, Page
+from tests.docs.pages import ROOT, Page
+from tests.suites import table
 
 CODE_SPAN = re.compile(r"(`+)((?:(?!\n\n).)+?)\1", re.DOTALL)
 LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)|^\[[^]]+\]: +(\S+)", re.MULTILINE)
@@ -95,8 +95,7 @@ def line_of(match: re.Match[str]) -> int:
 
 
 def main() -> int:
-    table = runpy.run_path(str(ROOT / "tests/suites/table.py"))
-    repository = Repository(ROOT, {*table["SUITES"], *table["GROUPS"], "slice"})
+    repository = Repository(ROOT, {*table.SUITES, *table.GROUPS, "slice"})
     problems = list(repository.problems())
     print(*problems, f"pages checked: {len(repository.pages)}, broken references: {len(problems)}", sep="\n")
     return 1 if problems else 0

@@ -17,7 +17,7 @@ import time
 import unittest
 from pathlib import Path
 
-from pages import ROOT, Page
+from tests.docs.pages import ROOT, Page
 
 WARREN = Path(os.environ["WARREN"]).resolve()
 TIMEOUT = 120

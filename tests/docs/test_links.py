@@ -5,7 +5,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from links import Repository
+from tests.docs.links import Repository
 
 # Assembled from parts, because the checker also reads this file.
 GUIDE = "docs/" + "guide.md"

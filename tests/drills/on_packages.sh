@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs tests of `warren drill --node` on machines made of namespaces. Usage: on_packages.sh ARGUMENTS OF UNITTEST
+# Runs tests of `warren drill --node` on machines made of namespaces. Usage: on_packages.sh ARGUMENTS OF PYTEST
 # PACKAGE names the Debian package. Without it, one is built from $WARREN.
 set -euo pipefail
 
@@ -14,8 +14,8 @@ fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [[ -z ${PACKAGE:-} ]]; then
-    packages=$(RELAY=$CARGO_TARGET_DIR/debug/warren-relay deploy/debian/build.sh "$WARREN" "$work")
+    packages=$(RELAY=$CARGO_TARGET_DIR/quick/warren-relay deploy/debian/build.sh "$WARREN" "$work")
     read -r PACKAGE <<<"$packages"
 fi
 debian=$("${root[@]}" tests/packages/debian.sh)
-"${isolated[@]}" env "WARREN=$WARREN" "PACKAGE=$PACKAGE" "DEBIAN=$debian" "$PYTHON" -B -m tests.suites.unit --verbose "$@"
+"${isolated[@]}" env "WARREN=$WARREN" "PACKAGE=$PACKAGE" "DEBIAN=$debian" "$PYTHON" -B -m pytest "$@"

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds the container images and runs setups on them, in namespaces instead of a container engine.
-# Usage: in_namespaces.sh [--rabbitmq] ARGUMENTS OF UNITTEST
+# Usage: in_namespaces.sh [--rabbitmq] ARGUMENTS OF PYTEST
 # --rabbitmq runs the setups on Debian's RabbitMQ, to check the setups themselves.
 set -euo pipefail
 
@@ -22,4 +22,4 @@ debian=$("${root[@]}" tests/packages/debian.sh)
 python=(env "WORK=$work" "DEBIAN=$debian" "LAYERS=$cache/warren/layers" "RENDERED=${RENDERED:-}" "$PYTHON" -B)
 # Only the build has a network, for Debian's packages. The tests find its layers again.
 "${isolated[@]}" "${python[@]}" -m tests.drop_in.support
-"${isolated[@]}" --net "${python[@]}" -m tests.suites.unit --verbose "$@"
+"${isolated[@]}" --net "${python[@]}" -m pytest "$@"

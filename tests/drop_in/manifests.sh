@@ -36,4 +36,4 @@ if helm template shop "$chart" --values "$values" --set replica=5 &>/dev/null; t
 fi
 "$validator/bin/kubernetes-validate" --strict "$work"/*.yaml deploy/kubernetes/warren.yaml tests/drop_in/setups/statefulset.yaml
 
-RENDERED=$work tests/drop_in/in_namespaces.sh ${FILTER:+-k "$FILTER"} tests.drop_in.chart
+RENDERED=$work tests/drop_in/in_namespaces.sh ${FILTER:+-k "$FILTER"} tests/drop_in/chart.py

@@ -54,17 +54,15 @@ def builder() -> Builder:
 
 
 class Case(unittest.TestCase):
-    """Prints the containers' logs if a test fails."""
+    """Prints the containers' logs, which pytest shows if the test has failed."""
 
     def run(self, result):
-        problems = len(result.errors) + len(result.failures)
         with tempfile.TemporaryDirectory(dir=WORK) as directory:
             self.network = Network(pathlib.Path(directory))
             try:
                 super().run(result)
-                if len(result.errors) + len(result.failures) > problems:
-                    for container in self.network.containers:
-                        print(f"--- the log of {container.host.hostname}", *container.log().splitlines()[-30:], sep="\n", flush=True)
+                for container in self.network.containers:
+                    print(f"--- the log of {container.host.hostname}", *container.log().splitlines()[-30:], sep="\n", flush=True)
             finally:
                 self.network.close()
 

@@ -10,6 +10,6 @@ fi
 SIMULATOR=$(tests/virtual-time/build.sh)
 export SIMULATOR
 if (($# == 0)); then
-    "$PYTHON" -m tests.suites.unit tests.generated.simulator_cases
+    "$PYTHON" -m pytest tests/generated/simulator_cases.py
 fi
 "$PYTHON" tests/generated/run.py --simulator "$SIMULATOR" --seeds "${SEEDS:-60}" --minutes "${MINUTES:-120}" --jobs "$(nproc)" "$@"

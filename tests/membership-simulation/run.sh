@@ -4,9 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# Selecting `warren` too gives the dependencies the features with which `make build` has compiled them.
-deploy/cargo.sh build --release --locked --package warren --package warren-membership-simulation --bin membership-simulation
-simulation=$CARGO_TARGET_DIR/release/membership-simulation
+deploy/build.sh --bin membership-simulation
+simulation=$CARGO_TARGET_DIR/quick/membership-simulation
 if (($# > 0)); then
     exec "$simulation" "$@"
 fi

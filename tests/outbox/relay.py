@@ -8,7 +8,7 @@ import subprocess
 
 from tests.support.cluster import TIMEOUT, free_port, response_to
 
-PROGRAM = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "debug/warren-relay"
+PROGRAM = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "quick/warren-relay"
 
 
 class Relay:

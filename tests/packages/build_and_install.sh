@@ -5,7 +5,7 @@ set -euo pipefail
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-files=$(RELAY=$CARGO_TARGET_DIR/debug/warren-relay deploy/dist.sh "$WARREN" "$work")
+files=$(RELAY=$CARGO_TARGET_DIR/quick/warren-relay deploy/dist.sh "$WARREN" "$work")
 { read -r package && read -r replacement && read -r archive && read -r checksums; } <<<"$files"
 (cd "$work" && sha256sum --check --strict "$checksums")
 [[ $(wc -l <"$checksums") == 3 ]]

@@ -4,6 +4,7 @@
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -28,16 +29,37 @@ fn or_fail<T, E: Debug>(what: &str, result: Result<T, E>) -> T {
     }
 }
 
-/// The `warren` program: the one that `WARREN` names, or the one that was built beside this test.
+/// The `warren` program: the one that `WARREN` names, or else one that Cargo builds beside this test.
 #[must_use]
 pub fn program() -> PathBuf {
-    if let Some(program) = std::env::var_os("WARREN") {
-        return program.into();
+    static BUILT: OnceLock<PathBuf> = OnceLock::new();
+    match std::env::var_os("WARREN") {
+        Some(program) => program.into(),
+        None => BUILT.get_or_init(build_program).clone(),
     }
+}
+
+/// Cargo does not build the program of one package for the tests of another.
+fn build_program() -> PathBuf {
     let test = or_fail("the test's own path", std::env::current_exe());
-    let built = test.parent().and_then(Path::parent).map(|directory| directory.join("warren")).unwrap_or_default();
-    assert!(built.is_file(), "{} does not exist: run `make system`", built.display());
-    built
+    // The test is TARGET/PROFILE/deps/NAME.
+    let output = or_fail("the test's profile", test.ancestors().nth(2).ok_or(&test));
+    let target = or_fail("the target directory", output.parent().ok_or(&test));
+    let directory = output.file_name().unwrap_or_default();
+    let profile = if directory == "debug" { "dev".as_ref() } else { directory };
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // This selection has the features of `cargo test --workspace`, after which nothing is left to compile.
+    cargo.args(["build", "--quiet", "--workspace", "--bin", "warren", "--test", "reference"]);
+    cargo.arg("--profile").arg(profile).arg("--target-dir").arg(target);
+    // Cargo sets these for the test. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(name);
+        }
+    }
+    let status = or_fail("run Cargo", cargo.status());
+    assert!(status.success(), "Cargo could not build `warren`");
+    output.join("warren")
 }
 
 /// Runs `warren` with these arguments to completion.

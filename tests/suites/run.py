@@ -1,6 +1,6 @@
 """Runs suites of table.py. Make starts it, and passes its variables in the environment.
 
-A single suite prints to the terminal. Of several, those of `make test` run side by side, and the others one after another.
+A single suite prints to the terminal. Of several, those of `make test-all` run side by side, and the others one after another.
 """
 
 import dataclasses
@@ -16,16 +16,16 @@ import sys
 
 from tests.suites import scheduler, table
 from tests.suites.scheduler import ROOT, Job
-from tests.suites.table import GROUPS, SUITES, Suite, Unittest
+from tests.suites.table import GROUPS, SUITES, Suite
 
 # deploy/prerequisites.sh extracts tools into this directory.
 TOOLS = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "warren/bin"
 MAX_JOBS = 64
 # The deadline of each job in minutes, by the group that the command line names. Other runs may be given any TIME or SEEDS.
-DEADLINES = {"test": 45, "slice": 60, "soak": 240}
+DEADLINES = {"test": 45, "test-all": 45, "slice": 60, "soak": 240}
 DEFAULT_DEADLINE = 24 * 60
-# The summaries of Rust's harness, unittest and Node.js after at least one test. All three succeed without any.
-RAN_A_TEST = re.compile(r"^(test result: ok\.|Ran|\S+ pass) [1-9]", re.MULTILINE)
+# The summaries of Rust's harness, Node.js and pytest after at least one test. With a filter, all three succeed without any.
+RAN_A_TEST = re.compile(r"^(test result: ok\.|\S+ pass) [1-9]|^[1-9]\d* passed", re.MULTILINE)
 
 
 class UsageError(Exception):
@@ -46,6 +46,8 @@ class Settings:
     # The binary of the profile `dist`, for benchmarks.
     dist_warren: str = ""
     is_slice: bool = False
+    # Suites and groups to leave out.
+    excepted: list[str] = dataclasses.field(default_factory=list)
 
 
 def print_suites() -> None:
@@ -53,7 +55,7 @@ def print_suites() -> None:
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     for title, suites in table.SECTIONS.items():
         print(title, *(f"  {suite.name:25}{suite.purpose}" for suite in suites), "", sep="\n")
-    print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "soak")), sep="\n")
+    print("Groups", *(f"  {name:25}{members}" for name, members in GROUPS.items() if name not in ("test", "test-all", "soak")), sep="\n")
     print("\nSlices of make soak", *(f"  {f'SLICE={number}':25}{' '.join(part)}" for number, part in enumerate(table.SLICES)), sep="\n")
     print(f"  {'Every slice':25}{' '.join(table.EVERY_SLICE)}")
 
@@ -103,20 +105,11 @@ def environment_of(suite: Suite, settings: Settings) -> dict[str, str]:
         environment["WARREN"] = settings.warren
     elif "dist-build" in suite.after:
         environment["WARREN"] = settings.dist_warren
+    if suite not in table.ALL_TESTS:
+        # A single long test may take as long as its job.
+        environment["PYTEST_TIMEOUT"] = str(60 * (settings.deadline or DEFAULT_DEADLINE))
     given = {name: value for name in suite.in_slice if (value := os.environ.get(name))}
     return environment | (suite.in_slice if settings.is_slice else {}) | given
-
-
-def names_of(run: Unittest) -> list[str]:
-    """The full names of a run's modules and classes."""
-    names = []
-    for name in run.names.split():
-        directory, _, module = name.partition(".")
-        modules = sorted(path.stem for path in (ROOT / "tests" / directory).glob(f"{module}.py")) if "*" in module else [module]
-        if not modules:
-            raise UsageError(f"no module matches {name}")
-        names += [f"tests.{directory}.{module}" for module in modules]
-    return names
 
 
 def applies_filter(suite: Suite, command: str) -> bool:
@@ -126,20 +119,7 @@ def applies_filter(suite: Suite, command: str) -> bool:
 
 def commands_of(suite: Suite, settings: Settings) -> list[str]:
     """The shell commands of a suite, without those that the filter excludes."""
-    commands = []
-    for command in suite.commands:
-        if isinstance(command, Unittest):
-            names = names_of(command)
-            if settings.filter:
-                install([suite])
-                listed = subprocess.run([python_path(), "-m", "tests.suites.collect", *names], check=True, stdout=subprocess.PIPE,
-                                        text=True, env=os.environ | environment_of(suite, settings))
-                names = [test for test in listed.stdout.split() if settings.filter in test]
-            words = ['"$PYTHON"', command.interpreter_options, "-m tests.suites.unit", command.options, *names, '"$@"']
-            commands += [" ".join(filter(None, words))] if names else []
-        elif settings.filter in command or applies_filter(suite, command):
-            commands.append(command)
-    return commands
+    return [command for command in suite.commands if settings.filter in command or applies_filter(suite, command)]
 
 
 def job_of(suite: Suite, commands: list[str], settings: Settings) -> Job:
@@ -149,7 +129,7 @@ def job_of(suite: Suite, commands: list[str], settings: Settings) -> Job:
               environment=environment_of(suite, settings), deadline=60 * (settings.deadline or DEFAULT_DEADLINE))
     if suite is table.RUST_TESTS:
         arguments = [*filter(None, [settings.filter]), *settings.options]
-        job.expand = lambda output: scheduler.test_binaries(output, settings.warren, arguments)
+        job.expand = lambda output: scheduler.test_binaries(output, settings.warren, arguments, {table.DATABASE_BINARY})
         # The compiler runs beside almost all other jobs, which leave it a third of the processors.
         job.deadline *= 1.5
     return job
@@ -166,7 +146,7 @@ def plan(selected: dict[str, list[str]], settings: Settings) -> list[Job]:
         # The build would cause timeouts even in jobs that do not use the binary.
         if job.lane == "timed" and "build" in needed:
             job.after = job.after or ("build",)
-        job.has_own_session = SUITES[job.name] in table.TEST
+        job.has_own_session = SUITES[job.name] in table.ALL_TESTS
     return jobs
 
 
@@ -214,7 +194,7 @@ def run_stages(selected: dict[str, list[str]], settings: Settings) -> bool:
 def stages(names: list[str]) -> list[list[str]]:
     """Divides suites into stages that run one after another."""
     first = [name for name in names if SUITES[name].lane == "first"]
-    together = [suite.name for suite in table.TEST if suite.name in names and suite.name not in first]
+    together = [suite.name for suite in table.ALL_TESTS if suite.name in names and suite.name not in first]
     others = [name for name in names if name not in first + together]
     return [stage for stage in (*([name] for name in first), together, *([name] for name in others)) if stage]
 
@@ -226,7 +206,11 @@ def run(names: list[str], settings: Settings) -> bool:
     if "slice" in names:
         settings = dataclasses.replace(settings, is_slice=True)
         print(f"== slice {slice_number()} of make soak: {' '.join(members_of('slice'))}", flush=True)
-    selected = {suite.name: commands for suite in resolve(names) if (commands := commands_of(suite, settings))}
+    excepted = resolve(settings.excepted)
+    suites = [suite for suite in resolve(names) if suite not in excepted]
+    if not suites:
+        raise UsageError("EXCEPT leaves no suite to run")
+    selected = {suite.name: commands for suite in suites if (commands := commands_of(suite, settings))}
     if not selected:
         raise UsageError(f"no test or command matches FILTER={settings.filter}")
     if settings.options and not any('"$@"' in "".join(commands) or name == table.RUST_TESTS.name for name, commands in selected.items()):
@@ -235,8 +219,8 @@ def run(names: list[str], settings: Settings) -> bool:
         for stage in stages(list(selected)):
             print_plan({name: selected[name] for name in stage}, settings)
         return True
-    if {"test", "slice"} & set(names):
-        # Incremental state only costs time and space in a run that compiles everything once.
+    if {"test-all", "slice"} & set(names):
+        # Clippy's incremental state only costs time and space in a run that checks everything once.
         os.environ["CARGO_INCREMENTAL"] = "0"
     return run_stages(selected, settings)
 
@@ -259,7 +243,8 @@ def read_settings() -> Settings:
     if dry_run not in ("0", "1"):
         raise UsageError("DRY_RUN must be 0 or 1")
     return Settings(os.environ.pop("WARREN"), os.environ.get("FILTER", ""), options, int(jobs), dry_run == "1",
-                    int(deadline) if deadline else None, os.environ.pop("DIST_WARREN", ""))
+                    int(deadline) if deadline else None, os.environ.pop("DIST_WARREN", ""),
+                    excepted=os.environ.pop("EXCEPT", "").split())
 
 
 def main(arguments: list[str]) -> int:

@@ -1,9 +1,8 @@
 """Runs jobs side by side, and prints each one's output when it ends. Jobs wait in lanes:
 
     first     quick checks, before all other jobs
-    release   the build of the warren binary
     timed     jobs with timeouts, such as clusters of processes; each has a port range of its own
-    cargo     jobs that need Cargo's lock on the development profile, one at a time
+    cargo     jobs that need Cargo's lock, one at a time
     compute   simulations and other tests without a clock
     last      tests that need more than one session's share of the processors, when no other job runs
 """
@@ -36,7 +35,7 @@ NOTABLE_SECONDS = 5
 FAILURE_LINES = 150
 # The interval between reports on the jobs that are running.
 PROGRESS_SECONDS = 60
-# The lines with which a script, unit.py or Rust's harness reports a test that it has not run.
+# The lines with which a script, tests/conftest.py or Rust's harness reports a test that it has not run.
 SKIPS = re.compile(r"SKIPPED: (.+)|^test (\S+ \.\.\. ignored.*)", re.MULTILINE)
 
 
@@ -73,8 +72,8 @@ class Job:
         return [script or rust.replace(" ... ignored,", ":") for script, rust in SKIPS.findall(self.output)]
 
 
-def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[Job], str]:
-    """One job for each test binary in Cargo's JSON messages, run as `cargo test` would run it."""
+def test_binaries(output: str, warren: str, arguments: list[str], excepted: set[str]) -> tuple[list[Job], str]:
+    """One job for each test binary in Cargo's JSON messages, except for the named ones. It runs as `cargo test` would run it."""
     configured = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["env"]
     environment = configured | dict(os.environ) | {"WARREN": warren, "WARREN_CHECK_INVARIANTS": "1"}
     lines = output.splitlines(keepends=True)
@@ -88,6 +87,8 @@ def test_binaries(output: str, warren: str, arguments: list[str]) -> tuple[list[
         crate = os.path.relpath(directory, ROOT)
         [kind, *_] = binary["target"]["kind"]
         name = f"{crate} --lib" if kind == "lib" else f"{crate} --{kind} {binary['target']['name']}"
+        if name in excepted:
+            continue
         lane, after = ("compute", ()) if crate in COMPUTE_CRATES else ("timed", ("build",))
         lane = "last" if name == LAST_BINARY else lane
         jobs.append(Job(name, lane, [binary["executable"], *arguments], after, directory, environment, has_own_session=True))
@@ -115,7 +116,7 @@ def last_line(log: IO[str]) -> str:
 
 def run(jobs: list[Job], timed_slots: int) -> None:
     """Runs every job whose prerequisites pass. Derived jobs are appended to `jobs`."""
-    slots = {"first": 1, "release": 1, "timed": timed_slots, "cargo": 1, "compute": 2, "last": 1}
+    slots = {"first": 1, "timed": timed_slots, "cargo": 1, "compute": 2, "last": 1}
     free = {lane: list(range(count)) for lane, count in slots.items()}
     running = {}
     origin = time.monotonic()

@@ -1,4 +1,4 @@
-"""All suites: their purpose, prerequisites and commands, and whether `make test` or `make soak` runs them.
+"""All suites: their purpose, prerequisites and commands, and whether `make test`, `make test-all` or `make soak` runs them.
 
 Commands run in Bash, in the root of the repository. They can use Make's variables, and these:
 
@@ -9,16 +9,6 @@ Commands run in Bash, in the root of the repository. They can use Make's variabl
 """
 
 import dataclasses
-from typing import NamedTuple
-
-
-class Unittest(NamedTuple):
-    """A run of Python's unittest."""
-
-    # Modules or classes below `tests`, separated by spaces. A module's name may contain `*`.
-    names: str
-    options: str = ""
-    interpreter_options: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -29,7 +19,7 @@ class Suite:
     purpose: str
     # Groups of packages in deploy/prerequisites.sh, separated by spaces.
     needs: str
-    commands: list[str | Unittest]
+    commands: list[str]
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
     # The suites that build its programs.
     after: tuple[str, ...] = ("build",)
@@ -43,7 +33,12 @@ def python(script: str) -> str:
     return f'"$PYTHON" tests/{script} "$@"'
 
 
-def cargo(name: str, purpose: str, *commands: str | Unittest, needs: str = "", lane: str = "cargo") -> Suite:
+def pytest(*tests: str) -> str:
+    """Runs files below `tests`, which may be patterns, or classes such as `resources/panics.py::Supervision`."""
+    return " ".join([PYTEST, *(f"tests/{test}" for test in tests)])
+
+
+def cargo(name: str, purpose: str, *commands: str, needs: str = "", lane: str = "cargo") -> Suite:
     """A suite that needs the Rust toolchain but not the binary."""
     return Suite(name, purpose, f"build {needs}", list(commands), after=(), lane=lane)
 
@@ -53,19 +48,18 @@ def recording(name: str, purpose: str, *arguments: str, needs: str = "python") -
 
 
 # Another package selection would change features, and so recompile the shared dependencies.
-CARGO_TEST = "deploy/cargo.sh test --locked --workspace"
+CARGO_TEST = "deploy/cargo.sh test --profile quick --locked --workspace"
 OPTIMIZED_TEST = "deploy/cargo.sh test --profile dist --locked"
 RUST_ARGUMENTS = '${FILTER:+"$FILTER"} "$@"'
-UNITTEST_FILTER = '${FILTER:+-k "$FILTER"}'
-# The compiler is Clippy (see cargo.sh), and Cargo repeats its warnings for crates that are up to date.
-COMPILE_ALL = "deploy/cargo.sh build --locked --workspace --lib --bins --tests --examples --bench '*'"
-COMPILE_TESTS = f"{COMPILE_ALL} --message-format json-render-diagnostics"
-CLIPPY = f"clippy-driver --version; {COMPILE_ALL} --color never 2>&1 | awk '{{ print }} /^warning/ {{ warned = 1 }} END {{ exit warned }}'"
+PYTEST_ARGUMENTS = '${FILTER:+-k "$FILTER" --allow-empty} "$@"'
+PYTEST = f'"$PYTHON" -m pytest {PYTEST_ARGUMENTS}'
+COMPILE_TESTS = "deploy/build.sh --tests --message-format json-render-diagnostics"
+CLIPPY = "deploy/cargo.sh clippy --locked --workspace --all-targets -- --deny warnings"
 EARLIER = '$(tests/upgrade/earlier.sh "${FROM:-0.5.0}")'
 MESSAGES = '--messages "${MESSAGES:-20000}"'
-LINKS = "python3 tests/docs/links.py"
+LINKS = "python3 -m tests.docs.links"
 CHAOS = 'tests/support/own_network.sh "$WARREN" drill chaos --shrink 0'
-DELIVERY_DRILL = '"$CARGO_TARGET_DIR/debug/warren-delivery-drill" drill --warren "$WARREN" --seed "${SEED:-1}"'
+DELIVERY_DRILL = '"$CARGO_TARGET_DIR/quick/warren-delivery-drill" drill --warren "$WARREN" --seed "${SEED:-1}"'
 WITH_PROGRAMS = ("build", "test-programs")
 # By default a node gets its share of the cores, which may be one. The Rust tests cover that case.
 TWO_THREADS = {"WARREN_NODE__THREADS": "2"}
@@ -79,52 +73,63 @@ def simulate(seeds: str) -> str:
 
 # The scheduler runs each test binary that this suite compiles as a job of its own.
 RUST_TESTS = cargo("rust-tests", "Rust unit tests, simulations and clusters of processes", COMPILE_TESTS, needs="python rust")
+# The scheduler leaves this binary to the suite `client-library`, because it starts database servers.
+DATABASE_BINARY = "tests/delivery-drill --test library"
 SPRING = Suite("spring", "The Spring starter and Spring AMQP with Spring Boot 3", "java",
-               ['client/spring/test.sh "$WARREN" "$CARGO_TARGET_DIR/debug/examples/shop" ${SOAK:+--soak}'], after=WITH_PROGRAMS)
+               ['client/spring/test.sh "$WARREN" "$CARGO_TARGET_DIR/quick/examples/shop" ${SOAK:+--soak}'], after=WITH_PROGRAMS)
 DELIVERY = Suite("delivery", "Each committed row has one effect while processes are killed (TIME=10s, SEED=1)", "python delivery", [
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits',
     DELIVERY_DRILL + ' --time "${TIME:-10s}" --cut-commits --database mariadb',
     DELIVERY_DRILL + " --time 3s --database sqlite",
-    Unittest("outbox.test_relay")], after=WITH_PROGRAMS)
+    pytest("outbox/test_relay.py")], after=WITH_PROGRAMS)
 KAFKA_MIGRATION = Suite("kafka-migration", "warren migrate from Kafka 4.1 under load, while it and a node are killed", "python kafka",
-                        [Unittest("kafka.migration")])
+                        [pytest("kafka/migration.py")])
 ARCHIVE = Suite("archive", "Archiving to moto's S3 server: offloaded backlogs, restores to a time, and faults of the bucket",
-                "python drills", [Unittest("archive.test_*")])
+                "python drills", [pytest("archive/test_*.py")])
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
              'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
 
-# Within a lane, suites start in this order, so the longest come first.
+# What a newcomer runs. It needs no JVM, browser, LDAP or database server. Within a lane, suites start in this order, so the longest come
+# first. The Rust tests include backups and restores, and the manual's examples cover the four modes and a failover drill.
 TEST = [
-    cargo("format", "Formatting of the Rust code", "deploy/cargo.sh fmt --all --check", lane="first"),
-    Suite("runner", "The test runner and the installation of prerequisites", "python", [Unittest("suites.test_*")], after=(), lane="first"),
     RUST_TESTS,
-    cargo("doctests", "The examples in the API documentation",
-          f'RUSTDOC="$PWD/tests/suites/rustdoc.sh" {CARGO_TEST} --doc --no-fail-fast'),
+    Suite("manual", "The documentation's links, and the examples of README.md and docs/getting-started/modes.md", "python manual",
+          [LINKS, pytest("docs/test_*.py")]),
+    Suite("conversions", "Publish with each protocol, consume with each, and compare with docs/reference/conversions.md", "python proton",
+          [pytest("conversions/matrix.py", "conversions/mqtt_routes.py")], TWO_THREADS),
+    Suite("releases", "The data directories and backups of earlier releases", "python", [python("upgrade/released.py")], TWO_THREADS),
+]
+
+# `make test-all` runs these too.
+FURTHER_TESTS = [
+    cargo("format", "Formatting of the Rust code", "deploy/cargo.sh fmt --all --check", lane="first"),
+    Suite("runner", "The test runner and the installation of prerequisites", "python", [pytest("suites/test_*.py")], after=(), lane="first"),
+    cargo("doctests", "The examples in the API documentation", f"{CARGO_TEST} --doc --no-fail-fast"),
     cargo("lint", "Clippy and ruff; warnings are errors", CLIPPY, '"$PYTHON" -m ruff check', needs="python"),
     SPRING,
     Suite("queues", "Queues, streams, limits, TLS and tenants over AMQP 0-9-1 (MESSAGES=20000)", "python", [
-        Unittest("queues.test_amqp"),
-        Unittest("queues.test_recent_features resources.test_guards resources.test_hostile queues.test_queues "
-                 "queues.test_exits queues.test_resending security.test_tls remote.test_standby security.test_tenants"),
+        pytest("queues/test_amqp.py"),
+        pytest("queues/test_recent_features.py", "resources/test_guards.py", "resources/test_hostile.py",
+               "queues/test_queues.py", "queues/test_exits.py", "queues/test_resending.py",
+               "security/test_tls.py", "remote/test_standby.py", "security/test_tenants.py"),
         python(f"queues/streams.py {MESSAGES}"),
-        Unittest("queues.test_partitions"),
-        Unittest("queues.test_backlogs queues.test_moves queues.test_policy_matching queues.test_semantics"),
-        Unittest("queues.test_explain"),
+        pytest("queues/test_partitions.py"),
+        pytest("queues/test_backlogs.py", "queues/test_moves.py", "queues/test_policy_matching.py", "queues/test_semantics.py"),
+        pytest("queues/test_explain.py"),
         python("queues/scheduled.py"),
-        Unittest("security.test_http security.test_cluster_secret"),
-        Unittest("resources.panics.Supervision"),
+        pytest("security/test_http.py", "security/test_cluster_secret.py"),
+        pytest("resources/panics.py::Supervision"),
         python("resources/kept.py"),
         python("resources/full_disk.py"),
         python("resources/spilling.py")], TWO_THREADS),
-    Suite("failover", "Cluster formation, failover and the data of earlier releases (MESSAGES=20000)", "python drills", [
-        Unittest("queues.test_groups queues.test_selectors"),
-        Unittest("replication.outdated_node replication.starvation.Starvation"),
-        Unittest("replication.stale_evidence replication.stop_hook replication.founders"),
-        Unittest("replication.partial_failures replication.remedies.Returns"),
-        Unittest("replication.diagnoses.Checks"),
+    Suite("failover", "Cluster formation and failover (MESSAGES=20000)", "python drills", [
+        pytest("queues/test_groups.py", "queues/test_selectors.py"),
+        pytest("replication/outdated_node.py", "replication/starvation.py::Starvation"),
+        pytest("replication/stale_evidence.py", "replication/stop_hook.py", "replication/founders.py"),
+        pytest("replication/partial_failures.py", "replication/remedies.py::Returns"),
+        pytest("replication/diagnoses.py::Checks"),
         python("replication/forming.py"),
         python("migration/rabbitmq_server.py"),
-        python("upgrade/released.py"),
         python("replication/damaged_table.py"),
         python(f"replication/failover.py {MESSAGES}"),
         python(f"replication/failover.py {MESSAGES} --kill-all"),
@@ -134,14 +139,13 @@ TEST = [
         python("replication/lagging.py"),
         python("replication/reshape.py"),
         python("replication/haproxy.py")], TWO_THREADS),
-    Suite("memory", "One node within a memory limit of 256 MiB", "python", [Unittest("memory.test_*")]),
+    Suite("memory", "One node within a memory limit of 256 MiB", "python", [pytest("memory/test_*.py")]),
     Suite("page", "Lints and browser tests of the management page (PICTURES=screenshot directory)", "page",
           ['tests/page/check.sh ${FILTER:+"--test-name-pattern=$FILTER"} "$@"']),
     Suite("remote", "Shovels, federation and sites", "python", [
         python("remote/shovel.py --messages 2000"),
         python("remote/federation.py"),
-        Unittest("remote.test_federation_objects remote.test_stream_shovels remote.test_unroutable",
-                 interpreter_options="-W ignore::ResourceWarning"),
+        pytest("remote/test_federation_objects.py", "remote/test_stream_shovels.py", "remote/test_unroutable.py"),
         python("remote/sites.py"),
         python("remote/site_queues.py"),
         python("remote/links.py")], TWO_THREADS),
@@ -152,8 +156,10 @@ TEST = [
           [python("authorization/protocols/run.py"), python("authorization/run.py")]),
     ARCHIVE,
     DELIVERY,
+    Suite("client-library", "The Rust client library against a cluster, MariaDB and Redis", "build delivery",
+          [f"{CARGO_TEST} --test library -- {RUST_ARGUMENTS}"], after=("build", "test-binaries")),
     Suite("authentication", "The LDAP and HTTP backends, and a comparison with RabbitMQ 4.2's recording", "python ldap",
-          [python("authentication/compare.py"), Unittest("authentication.test_backends authentication.test_protocols")]),
+          [python("authentication/compare.py"), pytest("authentication/test_backends.py", "authentication/test_protocols.py")]),
     Suite("drill", "A selection of failure drills", "drills", [
         '"$WARREN" drill kill-leader kill-partitioned freeze-leader rolling-restart slow-mirror full-disk clock-jump --before 1s',
         '"$WARREN" drill kill-leader --before 1s --policy deploy/primary-backup.toml',
@@ -162,51 +168,50 @@ TEST = [
     Suite("conformance-recorded", "Compare with the recordings of RabbitMQ 3.10 and 4.2 (OPTIONS=theme/case)", "python rabbitmqadmin",
           [python("conformance/run.py")]),
     Suite("differential-method", "The generator and the comparison of the suite differential, with an injected difference", "python",
-          [Unittest("differential.test_method")]),
+          [pytest("differential/test_method.py")]),
     Suite("generated-method", "The generator and the oracle of the suite soak-generated, without a cluster", "python",
-          [Unittest("generated.test_*")], after=()),
-    Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [Unittest("ctl.test_*")]),
+          [pytest("generated/test_*.py")], after=()),
+    Suite("ctl", "rabbitmqctl and its siblings, and a comparison with the recordings of RabbitMQ's", "python", [pytest("ctl/test_*.py")]),
     Suite("edges", "Every number in options and links, at its edges; a node that lists only itself", "python", [
-        Unittest("edges.test_*"),
-        f'tests/support/own_network.sh "$PYTHON" -m tests.suites.unit "$@" {UNITTEST_FILTER} tests.edges.only_itself']),
-    Suite("cli", "The warren command: local clusters, and confirmations on a terminal", "python", [Unittest("cli.test_*")]),
-    Suite("manual", "The documentation's links, and the examples of README.md and docs/getting-started/modes.md", "python manual",
-          [LINKS, f'"$PYTHON" -m tests.suites.unit discover --start-directory tests/docs {UNITTEST_FILTER} "$@"']),
-    Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's recording", "python", [Unittest("kafka.test_*")]),
+        pytest("edges/test_*.py"),
+        "tests/support/own_network.sh " + pytest("edges/only_itself.py")]),
+    Suite("cli", "The warren command: local clusters, and confirmations on a terminal", "python", [pytest("cli/test_*.py")]),
+    Suite("kafka", "Kafka's protocol with confluent-kafka, and a comparison with Kafka 4.1's recording", "python", [pytest("kafka/test_*.py")]),
     KAFKA_MIGRATION,
     Suite("stream", "The stream protocol with rstream, and a comparison with RabbitMQ 4.2's recording", "python",
-          [python("stream/conformance.py"), Unittest("stream.test_*")], TWO_THREADS),
+          [python("stream/conformance.py"), pytest("stream/test_*.py")], TWO_THREADS),
     Suite("mqtt", "The normative statements of MQTT 3.1.1 and 5, and Paho while a node is killed", "python",
-          [python("mqtt/conformance.py"), Unittest("mqtt.test_*")], TWO_THREADS),
+          [python("mqtt/conformance.py"), pytest("mqtt/test_*.py")], TWO_THREADS),
     Suite("stomp", "STOMP with stomp.py, and a comparison with RabbitMQ 4.2's recording", "python",
-          [python("stomp/conformance.py"), Unittest("stomp.test_server stomp.test_order stomp.test_failover")], TWO_THREADS),
+          [python("stomp/conformance.py"), pytest("stomp/test_server.py", "stomp/test_order.py", "stomp/test_failover.py")], TWO_THREADS),
     Suite("amqp10", "AMQP 1.0 with Qpid Proton, and a comparison with RabbitMQ 4.2's recording", "python proton", [
         python("amqp10/conformance.py"),
-        Unittest("amqp10.test_server amqp10.test_jms amqp10.test_logins amqp10.test_copies amqp10.test_bench amqp10.shovels.WithWarren"),
+        pytest("amqp10/test_server.py", "amqp10/test_jms.py", "amqp10/test_logins.py", "amqp10/test_copies.py",
+               "amqp10/test_bench.py", "amqp10/shovels.py::WithWarren"),
         python("amqp10/failover.py proton")], TWO_THREADS),
     Suite("shared-log", "Random writes to a stream and reads through every protocol, against a model (SEEDS=0-4 ROUNDS=1)", "python",
-          [Unittest("shared_log.test_model")], TWO_THREADS),
-    Suite("conversions", "Publish with each protocol, consume with each, and compare with docs/reference/conversions.md", "python proton",
-          [Unittest("conversions.matrix conversions.mqtt_routes")], TWO_THREADS),
+          [pytest("shared_log/test_model.py")], TWO_THREADS),
     Suite("modes", "Every feature in every mode, every change of mode, and links under faults", "python proton",
-          [Unittest("modes.table modes.changes modes.faults", interpreter_options="-W ignore::ResourceWarning")], TWO_THREADS),
+          [pytest("modes/table.py", "modes/changes.py", "modes/faults.py")], TWO_THREADS),
     Suite("alerts", "The Prometheus configuration and alert rules", "promtool",
           ["promtool check config deploy/monitoring/prometheus.yml", "promtool test rules tests/alerts/outages.yml"], after=()),
 ]
+
+ALL_TESTS = [*TEST, *FURTHER_TESTS]
 
 SOAK = [
     Suite("packages", "Build the files of a release; install, upgrade and remove the packages on bare Debian systems", "deb packages",
           ["tests/packages/build_and_install.sh"], after=WITH_PROGRAMS),
     Suite("deployed-drills", "`warren drill --node` in every mode, against two sites of packaged nodes", "python deb packages nftables",
-          [f'tests/drills/on_packages.sh "$@" {UNITTEST_FILTER} tests.drills.deployed'], after=WITH_PROGRAMS),
+          [f'tests/drills/on_packages.sh {PYTEST_ARGUMENTS} tests/drills/deployed.py'], after=WITH_PROGRAMS),
     Suite("drop-in", "Build both images without a container engine, and run setups written for RabbitMQ's image", "python packages",
-          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests/drop_in/test_*.py']),
+          [f'tests/drop_in/in_namespaces.sh {PYTEST_ARGUMENTS} tests/drop_in/test_*.py']),
     Suite("docker", "Both images and the Compose file on Docker; skipped without an engine", "python",
-          [f'"$PYTHON" -m tests.suites.unit "$@" {UNITTEST_FILTER} tests.drop_in.on_docker']),
+          [pytest("drop_in/on_docker.py")]),
     Suite("migration", 'Migrate from RabbitMQ 3.10, and run it as a site (installs it; OPTIONS="--queues 1000")', "python",
           ['tests/migration/from_rabbitmq.sh "$@"']),
     Suite("link-replacement", "Replace each end of each kind of link under load: RabbitMQ 3.10 and 4.2 by Warren, and back (needs micromamba)",
-          "python", [f'tests/remote/replacement.sh "$@" {UNITTEST_FILTER}'], TWO_THREADS),
+          "python", [f'tests/remote/replacement.sh {PYTEST_ARGUMENTS}'], TWO_THREADS),
     Suite("differential", 'Random programs on Warren and on RabbitMQ 4.2 (needs micromamba; PROGRAMS=3000, OPTIONS="--seed 1")', "python",
           ['tests/differential/run.sh --programs "${PROGRAMS:-3000}" "$@"'], in_slice={"PROGRAMS": "300"}),
     Suite("manifests", "Check the Helm chart, manifests and Compose files with their own tools, and run the chart (needs micromamba)",
@@ -214,9 +219,9 @@ SOAK = [
     Suite("clients", "Third-party clients: Python, Rust, Node, Go, Java, PHP, Ruby, Celery, amqp-tools (OPTIONS=names)", "build clients",
           ['built=$(tests/clients/build.sh); "$built/venv/bin/python3" tests/clients/run.py "$built" "$@"']),
     Suite("outbox-examples", "The outbox examples in Python, Go and Node, with the standalone relay", "python delivery examples",
-          [Unittest("outbox.examples")], after=WITH_PROGRAMS),
+          [pytest("outbox/examples.py")], after=WITH_PROGRAMS),
     Suite("outbox-databases", "The relay on PostgreSQL, PgBouncer, MariaDB and MySQL: faults, and 200,000 rows (needs micromamba)",
-          "python delivery", [Unittest("outbox.deployments")], after=WITH_PROGRAMS),
+          "python delivery", [pytest("outbox/deployments.py")], after=WITH_PROGRAMS),
     Suite("new-project", "The first program of docs/applications/rust.md, in a project outside the repository", "build",
           ['tests/delivery-drill/new-project.sh "$WARREN"']),
     dataclasses.replace(cargo("soak-simulations", "The simulations with many seeds (SEEDS=20000)",
@@ -227,7 +232,7 @@ SOAK = [
     Suite("soak-starvation", 'Three nodes serve, and seven start, beside 50 busy threads (MINUTES=30, OPTIONS="--threads 20")', "python",
           [python('replication/busy_machine.py --minutes "${MINUTES:-30}"')], lane="last", in_slice={"MINUTES": "2"}),
     Suite("soak-memory", "Three nodes with 512 MiB under many queues, fan-outs and crowds of each protocol (SCALE=1 SIZE=2000000 LIMIT=512)",
-          "python", [Unittest("memory.matrix memory.publishers memory.definitions")], in_slice={"SCALE": "0.5"}),
+          "python", [pytest("memory/matrix.py", "memory/publishers.py", "memory/definitions.py")], in_slice={"SCALE": "0.5"}),
     Suite("soak-churn", "A year of short-lived objects in every protocol leaves nothing behind (SCALE=1, OPTIONS=workloads)", "build python",
           [python('churn/run.py --scale "${SCALE:-1}"')], in_slice={"SCALE": "0.2"}),
     Suite("membership-simulation", 'Real Raft, gossip and leases in virtual time (SEEDS=300, OPTIONS="--seed 1 --log")', "build",
@@ -236,17 +241,17 @@ SOAK = [
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
     Suite("node-simulation", 'The same in virtual time, with faults of networks, disks and clocks (SEEDS=60, OPTIONS="--seed 1")',
           "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "1"}),
-    Suite("soak-panics", "A panic in each supervised task and thread", "python", [Unittest("resources.panics.EveryTask")]),
+    Suite("soak-panics", "A panic in each supervised task and thread", "python", [pytest("resources/panics.py::EveryTask")]),
     Suite("soak-edges", "The edges of policies and queue arguments, and of each option alone (ONLY=replication selects options by prefix)", "python",
-          [Unittest("edges.policies edges.one_by_one")], in_slice={"ONLY": "replication"}),
+          [pytest("edges/policies.py", "edges/one_by_one.py")], in_slice={"ONLY": "replication"}),
     cargo("soak-store", "The store with every injected fault", f"WARREN_FAULTS=all {CARGO_TEST} --test suite -- faults::", needs="rust"),
     Suite("soak-joining", "Clusters that scripts build, restart and reset, as processes and in containers", "python packages",
-          [Unittest("ctl.joining"), "tests/drop_in/in_namespaces.sh tests.drop_in.joining"]),
+          [pytest("ctl/joining.py"), "tests/drop_in/in_namespaces.sh tests/drop_in/joining.py"]),
     Suite("soak-installers", "Clusters in the patterns of kolla-ansible, openstack-helm and Bitnami's chart", "python packages",
-          [f'tests/drop_in/in_namespaces.sh "$@" {UNITTEST_FILTER} tests.drop_in.installers']),
+          [f'tests/drop_in/in_namespaces.sh {PYTEST_ARGUMENTS} tests/drop_in/installers.py']),
     Suite("partial-failures", "Each partial failure on each role, with three nodes, five nodes and a pair (TOPOLOGIES=…)", "python drills",
-          [Unittest("replication.remedies.SlowDisks"),
-           Unittest("replication.diagnoses.Starvation replication.starvation.Pauses"),
+          [pytest("replication/remedies.py::SlowDisks"),
+           pytest("replication/diagnoses.py::Starvation", "replication/starvation.py::Pauses"),
            ("for topology in ${TOPOLOGIES:-three-nodes five-nodes primary-backup}; do "
            f'{CHAOS} --partial-failures --topology "$topology" --workloads idle; done')], in_slice={"TOPOLOGIES": "three-nodes"}),
     Suite("soak-chaos", "The chaos drill with many seeds, and with upgrades (SEEDS=20, FROM=release or commit)", "drills",
@@ -260,7 +265,7 @@ SOAK = [
                      python('archive/capacity.py --disk-mb "${DISK_MB:-1000}" --ranked --memory-mib 400')],
           SEAWEEDFS, in_slice={"BACKLOG_MB": "3000", "DISK_MB": "300"}),
     Suite("archive-restores", "Restores after lost disks, rollbacks, stalls and wrong clocks, from 0.5.0's buckets, and of 2,000 queues", "python drills",
-          ['earlier=${BEFORE:-$(tests/upgrade/earlier.sh 0.5.0)}; BEFORE=$earlier "$PYTHON" -m tests.suites.unit tests.archive.disasters'],
+          ['earlier=${BEFORE:-$(tests/upgrade/earlier.sh 0.5.0)}; BEFORE=$earlier ' + pytest("archive/disasters.py")],
           TWO_THREADS),
     Suite("archive-chaos", "The chaos drill with archived queues, faults of the bucket, disasters, and restores (SEEDS=20 STEPS=25)", "drills",
           ['"$WARREN" drill chaos --workloads archive,queues,idle --seeds "${SEEDS:-20}"',
@@ -268,12 +273,12 @@ SOAK = [
     Suite("jms", "Qpid JMS against the recording of Artemis, and under Spring while nodes are killed", "python java",
           [python("jms/run.py cases"), python("jms/run.py spring")], TWO_THREADS),
     Suite("kafka-exactly-once", "Kafka Streams, the Java client's transactions, and Kafka's tools for groups", "python kafka",
-          [Unittest("kafka.exactly_once", "--verbose")]),
+          [pytest("kafka/exactly_once.py")]),
     dataclasses.replace(KAFKA_MIGRATION, name="soak-kafka-migration", environment={"SOAK": "1"},
-                        commands=[Unittest("kafka.migration kafka.tiered_migration")],
+                        commands=[pytest("kafka/migration.py", "kafka/tiered_migration.py")],
                         purpose="The suite kafka-migration with three Kafka nodes, one of which is killed, and with tiered storage"),
     Suite("kafka-mirror-maker", "MirrorMaker 2 from Kafka 4.1 under load, and Kafka Connect in a failover", "python kafka",
-          [Unittest("kafka.mirror_maker", "--verbose"), Unittest("kafka.connect")]),
+          [pytest("kafka/mirror_maker.py"), pytest("kafka/connect.py")]),
     Suite("kafka-drill", 'Histories of Kafka clients under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")', "python drills",
           [python("kafka/drill.py")]),
     Suite("mqtt-drill", """MQTT's guarantees under kills, freezes and partitions (OPTIONS="--faults 30 --seed 2")""", "python",
@@ -285,8 +290,8 @@ SOAK = [
     Suite("upgrade", "A rolling upgrade and a rollback (FROM=release or commit, or BEFORE=path of a binary)", "python",
           [f"earlier=${{BEFORE:-{EARLIER}}}; " + python('upgrade/released.py --upgrade "$earlier"')]),
     Suite("soak-shared-log", "The suite shared-log with more seeds, and with streams of release 0.3.0", "python",
-          ['SEEDS=100-124 ROUNDS=2 "$PYTHON" -m tests.suites.unit tests.shared_log.test_model',
-           'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier "$PYTHON" -m tests.suites.unit tests.shared_log.upgrade'], TWO_THREADS),
+          ['SEEDS=100-124 ROUNDS=2 ' + pytest("shared_log/test_model.py"),
+           'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier ' + pytest("shared_log/upgrade.py")], TWO_THREADS),
     dataclasses.replace(SPRING, name="soak-spring", purpose="The suite spring with repeated kills, with Spring Boot 4, and from a new project", environment={"SOAK": "1"}),
     dataclasses.replace(DELIVERY, name="soak-delivery", purpose="The suite delivery for 5 minutes per database, and each relay under database faults",
                         needs="python delivery java", commands=[*DELIVERY.commands, python("delivery-drill/faults/run.py ${FAULTS:-}")],
@@ -299,7 +304,7 @@ SOAK = [
     cargo("deny", "Licences, duplicates and sources of the Rust dependencies (installs cargo-deny)", "deploy/deny.sh"),
 ]
 
-# CI runs one of these after `make test`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
+# CI runs one of these after `make test-all`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
 SLICES = [
     ("clients",),
     ("new-project", "soak-fuzz"),
@@ -334,22 +339,22 @@ ON_REQUEST = [
     Suite("drills", "All drills that this machine supports, plotted in drills.html (DRILLS=all)", "drills",
           ['"$WARREN" drill ${DRILLS:-all} --html drills.html "$@"']),
     Suite("kubernetes-api", "Install and upgrade the chart and the manifest on a real kube-apiserver (needs micromamba)", "python",
-          [f'tests/drop_in/control_plane.sh "$@" {UNITTEST_FILTER}'], after=()),
-    Suite("ctl-tools", "Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)", "python ctl-tools", [Unittest("ctl.tools")]),
+          [f'tests/drop_in/control_plane.sh {PYTEST_ARGUMENTS}'], after=()),
+    Suite("ctl-tools", "Ansible's RabbitMQ modules and Nagios's RabbitMQ checks (installs both)", "python ctl-tools", [pytest("ctl/tools.py")]),
     Suite("kafka-differential", 'Random programs on Warren and on Kafka 4.1 (OPTIONS="--seeds 100-199")', "python kafka",
           [python("kafka/differential/run.py")]),
     Suite("kafka-clients", "Kafka's Java client and console tools, Spring Kafka, kcat, kafkajs and franz-go", "python kafka",
-          [Unittest("kafka.third_party", "--verbose")]),
+          [pytest("kafka/third_party.py")]),
     Suite("stream-java", "RabbitMQ's Java stream client while a leader is killed", "python java",
           [python("stream/java_client.py")], TWO_THREADS),
     Suite("mqtt-clients", "MQTT.js in a browser, HiveMQ's client and Mosquitto's tools, and the MQTT cases against Mosquitto",
-          "python java page mqtt", [python("mqtt/conformance.py --mosquitto"), Unittest("mqtt.clients", "--verbose")], TWO_THREADS),
+          "python java page mqtt", [python("mqtt/conformance.py --mosquitto"), pytest("mqtt/clients.py")], TWO_THREADS),
     Suite("stomp-clients", "stomp.js in a browser and Spring's STOMP relay while a leader is killed", "python java page",
-          [Unittest("stomp.clients", "--verbose")], TWO_THREADS),
+          [pytest("stomp/clients.py")], TWO_THREADS),
     Suite("amqp10-clients", "Proton, rhea, go-amqp and RabbitMQ's AMQP 1.0 Java client while a leader is killed", "python proton kafka",
           [python("amqp10/failover.py proton rhea rhea-websocket go java java-recovery")], TWO_THREADS),
     Suite("shovel-artemis", "AMQP 1.0 shovels from and to ActiveMQ Artemis while their node is killed", "python java",
-          [Unittest("amqp10.shovels.WithArtemis")], TWO_THREADS),
+          [pytest("amqp10/shovels.py::WithArtemis")], TWO_THREADS),
     Suite("python", 'Any script of the tests (OPTIONS="tests/remote/links.py --faults all")', "python", ['"$PYTHON" "$@"']),
 ]
 
@@ -412,26 +417,27 @@ GENERATORS = [
 ]
 
 BUILDS = [
-    Suite("build", "The warren binary", "", ["make --no-print-directory build"], after=(), lane="release"),
+    Suite("build", "The warren binary", "", ["make --no-print-directory build"], after=(), lane="cargo"),
     Suite("dist-build", "The fully optimized binary, for packages and benchmarks", "", ["make --no-print-directory dist-build"],
-          after=(), lane="release"),
+          after=(), lane="cargo"),
     cargo("test-programs", "The programs that the suites spring and delivery run",
-          "deploy/cargo.sh build --locked --workspace --bin warren-delivery-drill --bin warren-relay --example shop"),
-    cargo("test-binaries", "The Rust test binaries", COMPILE_TESTS),
+          "deploy/build.sh --bin warren-delivery-drill --bin warren-relay --example shop"),
+    cargo("test-binaries", "The Rust test binaries", "deploy/build.sh --tests"),
 ]
 
-SECTIONS = {"make test": TEST, "make soak": SOAK, "On request": ON_REQUEST, "Benchmarks": BENCHMARKS,
-            "Recordings and generated files": GENERATORS, "Builds": BUILDS}
+SECTIONS = {"make test": TEST, "make test-all adds": FURTHER_TESTS, "make soak": SOAK, "On request": ON_REQUEST,
+            "Benchmarks": BENCHMARKS, "Recordings and generated files": GENERATORS, "Builds": BUILDS}
 SUITES = {suite.name: suite for section in SECTIONS.values() for suite in section}
 GROUPS = {
     "test": " ".join(suite.name for suite in TEST),
+    "test-all": " ".join(suite.name for suite in ALL_TESTS),
     "soak": " ".join(suite.name for suite in SOAK),
-    "check": "format lint links unit",
-    "rust": "rust-tests doctests",
+    "check": "format lint links",
+    "rust": "rust-tests client-library doctests",
     "soak-protocols": "jms kafka-exactly-once soak-kafka-migration kafka-mirror-maker kafka-drill mqtt-drill mqtt-differential upgrade "
                       "soak-spring soak-delivery soak-shared-log",
-    "pika": "queues failover remote",
+    "pika": "queues failover releases remote",
     "pika-queues": "queues",
-    "pika-failover": "failover",
+    "pika-failover": "failover releases",
     "pika-links": "remote",
 }

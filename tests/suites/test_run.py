@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import tomllib
 import unittest
 from unittest import mock
 
@@ -86,12 +87,18 @@ class Scheduler(unittest.TestCase):
     def test_skipped_tests_are_counted_and_named(self):
         (self.directory / "cases.py").write_text(
             "import unittest\nclass Case(unittest.TestCase):\n    def test_it(self): self.skipTest('no root')\n")
-        unit = f"PYTHONPATH={scheduler.ROOT}:{self.directory} {sys.executable} -m tests.suites.unit cases"
+        unit = f"cd {self.directory} && PYTHONPATH={scheduler.ROOT} {sys.executable} -m pytest -p tests.conftest cases.py"
         jobs = [shell("a", "echo 'SKIPPED: images: no namespaces'"), shell("b", "echo 'test slow ... ignored, takes hours'"), shell("c", unit)]
         passed, output = outcome(jobs)
         self.assertTrue(passed)
         self.assertEqual(output.splitlines()[-5:], ["== skipped:", "a: images: no namespaces", "b: slow: takes hours",
-                                                    "c: cases.Case.test_it: no root", "3 passed, 0 failed, 3 skipped"])
+                                                    "c: cases.py::Case::test_it: no root", "3 passed, 0 failed, 3 skipped"])
+
+    def test_a_python_test_has_a_timeout(self):
+        (self.directory / "cases.py").write_text("import time\ndef test_it(): time.sleep(600)\n")
+        job = shell("slow", f"PYTEST_TIMEOUT=1 {sys.executable} -m pytest -c pytest.ini {self.directory}/cases.py")
+        self.assertFalse(outcome([job])[0])
+        self.assertIn("Timeout", job.output)
 
     def test_a_waiting_job_holds_no_slot(self):
         flag = self.directory / "flag"
@@ -122,22 +129,13 @@ class Scheduler(unittest.TestCase):
             self.assertFalse(outcome(jobs)[0])
             self.assertEqual([job.output for job in jobs[2:]], expected)
 
-    def test_rustdoc_is_skipped_only_without_doctests(self):
-        (self.directory / "rustdoc").symlink_to("/bin/false")
-        environment = os.environ | {"PATH": f"{self.directory}:{os.environ['PATH']}"}
-        doctests = ["/// ```", "    //! - ~~~rust", "///     run();", '#[doc = include_str!("a.md")]', "/** text */"]
-        for source in ["/// Only `text`.", *doctests]:
-            (self.directory / "module.rs").write_text(source + "\n")
-            command = [scheduler.ROOT / "tests/suites/rustdoc.sh", "--test", self.directory / "lib.rs"]
-            self.assertEqual(subprocess.run(command, env=environment, check=False).returncode, source in doctests, source)
-
 
 class Selection(unittest.TestCase):
     def setUp(self):
         self.log = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "log"
         self.log.touch()
         note = lambda text: f'echo {text} "$@" >>{self.log}'
-        suites = [table.Suite("build", "", "", [f"echo built >>{self.log}"], after=(), lane="release"),
+        suites = [table.Suite("build", "", "", [f"echo built >>{self.log}"], after=(), lane="cargo"),
                   table.Suite("good", "", "", [note("one $WARREN"), note("two $SIZE")], {"SIZE": "3"}, in_slice={"SIZE": "1"}),
                   table.Suite("bad", "", "", ["false && true", note("three")], after=())]
         self.enterContext(mock.patch.dict(table.SUITES, {suite.name: suite for suite in suites}))
@@ -196,9 +194,16 @@ class Selection(unittest.TestCase):
     def test_the_filter_selects_the_command_that_gets_the_options(self):
         self.assertEqual(self.outcome("good", filter="echo two", options=["--fast"]), (True, ["built", "two 3 --fast"]))
 
-    def test_the_filter_selects_unittest_cases_by_id(self):
-        [command] = run.commands_of(table.SUITES["runner"], run.Settings("binary", "Scheduler.test_a_killed"))
-        self.assertEqual(command, '"$PYTHON" -m tests.suites.unit tests.suites.test_run.Scheduler.test_a_killed_job_fails "$@"')
+    def test_the_filter_selects_cases_of_pytest(self):
+        commands = [table.pytest("docs/test_links.py"), table.pytest("suites/test_run.py::Table")]
+        table.SUITES["good"] = dataclasses.replace(table.SUITES["good"], commands=commands)
+        with mock.patch.dict(os.environ, FILTER="names_are_unique"):
+            self.assertTrue(self.outcome("good", filter="names_are_unique")[0])
+        self.assertRegex(sys.stdout.getvalue(), r"(?m)^1 passed, \d+ deselected")
+
+    def test_excepted_suites_do_not_run(self):
+        self.assertEqual(self.outcome("bad", "good", excepted=["bad"]), (True, ["built", "one binary", "two 3"]))
+        self.assertRaisesRegex(run.UsageError, "EXCEPT", self.outcome, "good", excepted=["good"])
 
     def test_an_empty_selection_is_an_error(self):
         self.assertRaisesRegex(run.UsageError, "try kafka", self.outcome, "kafak")
@@ -206,7 +211,7 @@ class Selection(unittest.TestCase):
 
     def test_a_command_that_applies_the_filter_itself_must_run_a_test(self):
         table.SUITES["good"] = dataclasses.replace(table.SUITES["good"], commands=['echo "$SUMMARY" "${FILTER:+$FILTER}"'])
-        for summary in ("test result: ok. {} passed; 0 failed", "Ran {} tests in 1s", "\N{INFORMATION SOURCE} pass {}"):
+        for summary in ("test result: ok. {} passed; 0 failed", "{} passed in 1s", "\N{INFORMATION SOURCE} pass {}"):
             with mock.patch.dict(os.environ, SUMMARY=summary.format(10)):
                 self.assertTrue(self.outcome("good", filter="name")[0])
             with mock.patch.dict(os.environ, SUMMARY=summary.format(0)):
@@ -223,12 +228,27 @@ class Table(unittest.TestCase):
         self.assertEqual(done.returncode, 2)
         self.assertIn("unknown suite tests: try test", done.stderr)
 
-    def test_make_test_runs_every_test_module(self):
-        commands = [command for suite in table.TEST for command in suite.commands if isinstance(command, table.Unittest)]
-        modules = {name for command in commands for name in run.names_of(command)}
-        # The commands for these directories find the modules themselves.
-        paths = [path for path in scheduler.ROOT.glob("tests/*/test_*.py") if path.parent.name not in ("docs", "drop_in")]
-        self.assertEqual({f"tests.{path.parent.name}.{path.stem}" for path in paths} - modules, set())
+    def test_make_test_all_runs_every_test_module(self):
+        commands = [command for suite in table.ALL_TESTS for command in suite.commands if table.PYTEST in command]
+        patterns = [word for command in commands for word in command.split() if word.endswith(".py")]
+        modules = {path for pattern in patterns for path in scheduler.ROOT.glob(pattern)}
+        paths = {path for path in scheduler.ROOT.glob("tests/*/test_*.py") if path.parent.name != "drop_in"}
+        self.assertEqual(paths - modules, set())
+
+    def test_every_named_file_exists(self):
+        commands = " ".join(command for suite in table.SUITES.values() for command in suite.commands)
+        patterns = re.findall(r"\btests/[\w/*-]+\.(?:py|sh)", commands)
+        self.assertEqual([pattern for pattern in patterns if not any(scheduler.ROOT.glob(pattern))], [])
+
+    def test_make_test_needs_no_jvm_browser_or_server(self):
+        needs = {need for suite in table.TEST for need in suite.needs.split()}
+        self.assertEqual(needs, {"build", "python", "rust", "manual", "proton"})
+
+    def test_a_crate_without_a_test_binary_has_no_tests(self):
+        for manifest in scheduler.ROOT.glob("[!.]*/**/Cargo.toml"):
+            if tomllib.loads(manifest.read_text()).get("lib", {}).get("test") is False:
+                for source in manifest.parent.glob("src/**/*.rs"):
+                    self.assertNotRegex(source.read_text(), r"#\[(tokio::)?test", source)
 
     def test_each_long_suite_is_in_one_slice(self):
         self.assertCountEqual([name for part in [*table.SLICES, table.EVERY_SLICE] for name in part], [suite.name for suite in table.SOAK])

@@ -21,7 +21,7 @@ if [[ ! -x $cache/warren-$commit ]]; then
     # It has to be linked with the RocksDB that its own lock file names.
     cp deploy/{cargo,rocksdb,rustc}.sh "$cache/source/deploy"
     # Of all levels that optimize, this one compiles fastest.
-    WARREN_COMMIT=$commit CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_TARGET_DIR=$cache/target \
+    WARREN_COMMIT=$commit ROCKSDB_VARIANT=quick CARGO_PROFILE_RELEASE_OPT_LEVEL=s CARGO_TARGET_DIR=$cache/target \
         "$cache/source/deploy/cargo.sh" build --release --locked --workspace --bin warren >&2
     mv "$cache/target/release/warren" "$cache/warren-$commit"
 fi

@@ -6,9 +6,8 @@ source tests/support/rabbitmq.sh
 
 if [[ -z ${NULL_BROKER:-} ]]; then
     deploy/prerequisites.sh build
-    # Selecting `warren` too gives the dependencies the features of `make build`, so that they are not compiled again.
-    cargo build --release --locked --package warren --package warren-null-broker --bin warren-null-broker
-    NULL_BROKER=${CARGO_TARGET_DIR:-target}/release/warren-null-broker
+    deploy/build.sh --bin warren-null-broker
+    NULL_BROKER=${CARGO_TARGET_DIR:-target}/quick/warren-null-broker
 fi
 for version in $(rabbitmq_versions); do (
     rabbitmq_use "$version"

@@ -21,7 +21,7 @@ fn check(name: &str, source: &str, body: &str) {
     }
     assert!(
         std::fs::read_to_string(&path).is_ok_and(|committed| committed == page),
-        "docs/reference/{name} is stale: run `{UPDATE}=1 deploy/cargo.sh test --workspace --test reference`"
+        "docs/reference/{name} is stale: run `{UPDATE}=1 cargo test -p warren --test reference`"
     );
 }
 

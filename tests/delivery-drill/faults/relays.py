@@ -8,7 +8,7 @@ import subprocess
 from databases import Database
 from tests.support.jars import JVM
 
-PROGRAMS = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "debug"
+PROGRAMS = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "quick"
 DRILL = PROGRAMS / "warren-delivery-drill"
 SPRING = pathlib.Path(__file__).resolve().parents[3] / "client/spring"
 
