@@ -23,7 +23,18 @@ const MAX_TABLES: usize = 128;
 const MAX_KEYS: usize = 16_000;
 
 /// A queue's entries from one writer.
-pub(crate) type Log = (QueueId, WriterId);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Log {
+    pub(crate) queue: QueueId,
+    pub(crate) writer: WriterId,
+}
+
+impl Log {
+    /// The log that an object belongs to.
+    pub(crate) fn of(key: &EntriesKey) -> Self {
+        Self { queue: key.queue, writer: key.writer }
+    }
+}
 
 /// Consecutive blocks of one object, which one request fetches.
 pub(crate) struct Chunk {
@@ -82,7 +93,9 @@ impl Cache {
             self.keys.clear();
         }
         // Of the objects with the same end, the longest sorts first and is kept.
-        self.keys.extend(keys.iter().rev().map(|key| (((key.queue, key.writer), key.last), *key)));
+        for key in keys.iter().rev() {
+            self.keys.insert((Log::of(key), key.last), *key);
+        }
     }
 
     pub(crate) fn table(&self, key: &EntriesKey) -> Option<Arc<[Block]>> {
@@ -96,12 +109,12 @@ impl Cache {
 
     pub(crate) fn chunk(&self, log: Log, index: Index) -> Option<Arc<Chunk>> {
         let mut chunks = self.slots.iter().map(|slot| &slot.chunk);
-        chunks.rfind(|it| (it.key.queue, it.key.writer) == log && it.entries.contains(&index)).cloned()
+        chunks.rfind(|it| Log::of(&it.key) == log && it.entries.contains(&index)).cloned()
     }
 
     /// Adds a chunk, unless it exceeds the cache. Returns another chunk if that one already holds `index`.
     pub(crate) fn add_chunk(&mut self, chunk: Chunk, index: Index) -> Arc<Chunk> {
-        if let Some(cached) = self.chunk((chunk.key.queue, chunk.key.writer), index) {
+        if let Some(cached) = self.chunk(Log::of(&chunk.key), index) {
             return cached;
         }
         let chunk = Arc::new(chunk);

@@ -31,7 +31,9 @@ pub(crate) fn configure(
 ) -> io::Result<AmazonS3Builder> {
     if let Some(path) = settings.credentials_file.clone() {
         let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        let loaded = Mutex::new((Instant::now(), parse(&path, &profile, std::fs::read_to_string(&path))?));
+        let at = Instant::now();
+        let keys = parse(&path, &profile, std::fs::read_to_string(&path))?;
+        let loaded = Mutex::new(Loaded { at, keys });
         return Ok(builder.with_credentials(Arc::new(File { path, profile, loaded })));
     }
     if variable("AWS_ACCESS_KEY_ID").or_else(|| variable("AWS_SECRET_ACCESS_KEY")).is_some() {
@@ -103,7 +105,10 @@ fn parse(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<Arc
             pairs.extend(line.split_once('='));
         }
     }
-    let lookup = |name: &str| pairs.iter().rfind(|it| it.0.trim().eq_ignore_ascii_case(name)).map(|it| it.1.to_owned());
+    let lookup = |name: &str| {
+        let &(_, value) = pairs.iter().rfind(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
+        Some(value.to_owned())
+    };
     let explain = |error: String| invalid(format!("{}: {} in [{profile}]", path.display(), error.to_lowercase()));
     keys(&lookup).map(Arc::new).map_err(explain)
 }
@@ -111,7 +116,13 @@ fn parse(path: &Path, profile: &str, text: io::Result<String>) -> io::Result<Arc
 struct File {
     path: PathBuf,
     profile: String,
-    loaded: Mutex<(Instant, Arc<AwsCredential>)>,
+    loaded: Mutex<Loaded>,
+}
+
+/// The result of the last successful read of the file.
+struct Loaded {
+    at: Instant,
+    keys: Arc<AwsCredential>,
 }
 
 impl fmt::Debug for File {
@@ -129,11 +140,11 @@ impl CredentialProvider for File {
     {
         Box::pin(async move {
             let mut loaded = self.loaded.lock().await;
-            if loaded.0.elapsed() >= RELOAD_AFTER {
+            if loaded.at.elapsed() >= RELOAD_AFTER {
                 let keys = parse(&self.path, &self.profile, tokio::fs::read_to_string(&self.path).await);
-                *loaded = (Instant::now(), keys.map_err(crate::http::store_error)?);
+                *loaded = Loaded { at: Instant::now(), keys: keys.map_err(crate::http::store_error)? };
             }
-            Ok(Arc::clone(&loaded.1))
+            Ok(Arc::clone(&loaded.keys))
         })
     }
 }

@@ -84,10 +84,10 @@ impl HttpService for Service {
         'a: 'future,
     {
         Box::pin(async move {
-            let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
+            let expected = Expected::of(&request);
             let response = self.0.request(request).await.map_err(|error| http_error(&error))?;
             let (head, body) = response.into_parts();
-            let body = if head.status.is_success() && is_listing {
+            let body = if head.status.is_success() && expected == Expected::Listing {
                 read_listing(body).await?.into()
             } else if head.status.is_success() {
                 HttpResponseBody::new(body.map_err(|error| http_error(&error)))
@@ -108,6 +108,23 @@ impl HttpService for Service {
     }
 }
 
+/// The kind of response that a request asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Listing,
+    Other,
+}
+
+impl Expected {
+    /// `object_store` does not pass its operation to the client, so only the query identifies a listing.
+    fn of(request: &HttpRequest) -> Self {
+        match request.uri().query() {
+            Some(query) if query.contains("list-type=") => Self::Listing,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// `object_store` would take any other XML document, such as a proxy's maintenance page, for an empty listing. That
 /// would rewind archives, and report their objects as lost.
 async fn read_listing(body: Incoming) -> Result<Bytes, HttpError> {
@@ -115,7 +132,10 @@ async fn read_listing(body: Incoming) -> Result<Bytes, HttpError> {
     let document = str::from_utf8(&body).unwrap_or_default();
     // Clients ignore the name of the root element, so a compatible service may have another one.
     let is_listing = document.contains("ListBucketResult") || document.contains("IsTruncated>");
-    is_listing.then_some(body).ok_or_else(|| http_error(&io::Error::other("the response is not an S3 listing")))
+    if !is_listing {
+        return Err(http_error(&io::Error::other("the response is not an S3 listing")));
+    }
+    Ok(body)
 }
 
 /// The code in an S3 error document. The rest must not be logged, because it may repeat the key ID and session token.
@@ -131,6 +151,8 @@ enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// The only place that classifies an error by text. The status 404 does not distinguish an absent object from an
+    /// absent bucket, and `object_store` does not parse the error document.
     fn of(document: &str) -> Self {
         let is_plain = |code: &str| code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
         match document.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {

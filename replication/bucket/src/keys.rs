@@ -8,7 +8,7 @@
 use std::fmt;
 
 use warren_replication::archive::{ArchivedCheckpoint, WriterId};
-use warren_types::{Epoch, Index, Position, QueueId};
+use warren_types::{Epoch, Index, Position, QueueId, WallTime};
 
 /// The directory of everything that a cluster writes.
 #[must_use]
@@ -47,10 +47,10 @@ pub struct EntriesKey {
     pub last: Index,
     /// The first entry.
     pub first: Index,
-    /// The time of the last entry, in milliseconds since 1970.
-    pub last_time: u64,
-    /// The time of the first entry, in milliseconds since 1970.
-    pub first_time: u64,
+    /// The time of the last entry.
+    pub last_time: WallTime,
+    /// The time of the first entry.
+    pub first_time: WallTime,
     /// The length of the header in bytes.
     pub header_len: u64,
     /// The CRC-32C of the header, which contains the checksums of the rest.
@@ -61,9 +61,12 @@ impl EntriesKey {
     /// The inverse of `to_string`; `None` for any other key.
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
-        let (queue, writer, [last, first, last_time, first_time, header_len], checksum) = fields(key)?;
+        let Fields { queue, writer, numbers, checksum } = Fields::parse(key)?;
+        let [last, first, last_time, first_time, header_len] = numbers;
         let last = Index(last);
         let first = Index(first);
+        let last_time = WallTime::from_millis(last_time);
+        let first_time = WallTime::from_millis(first_time);
         let parsed = Self { queue, writer, last, first, last_time, first_time, header_len, checksum };
         (first <= last && last.0 < u64::MAX && parsed.to_string() == key).then_some(parsed)
     }
@@ -73,6 +76,8 @@ impl fmt::Display for EntriesKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { queue, writer, last, first, last_time, first_time, header_len, checksum } = *self;
         let directory = entries_directory(queue, writer);
+        let last_time = last_time.as_millis();
+        let first_time = first_time.as_millis();
         write!(f, "{directory}/{last:020}-{first:020}-{last_time:015}-{first_time:015}-{header_len:06}-{checksum:08x}")
     }
 }
@@ -94,7 +99,8 @@ impl CheckpointKey {
     /// The inverse of `to_string`; `None` for any other key.
     #[must_use]
     pub fn parse(key: &str) -> Option<Self> {
-        let (queue, writer, [time, epoch, index, needed], checksum) = fields(key)?;
+        let Fields { queue, writer, numbers, checksum } = Fields::parse(key)?;
+        let [time, epoch, index, needed] = numbers;
         let at = Position { epoch: Epoch(epoch), index: Index(index) };
         let checkpoint = ArchivedCheckpoint { at, time, needed: Index(needed) };
         let parsed = Self { queue, writer, checkpoint, checksum };
@@ -110,12 +116,26 @@ impl fmt::Display for CheckpointKey {
     }
 }
 
-/// Splits a key into its queue, its writer, the decimal numbers of its name, and its checksum.
-fn fields<const N: usize>(key: &str) -> Option<(QueueId, WriterId, [u64; N], u32)> {
-    let [cluster, _, queue, nonce, _, name] = key.split('/').collect::<Vec<_>>()[..] else { return None };
-    let hex = |text| u64::from_str_radix(text, 16).ok();
-    let writer = WriterId { cluster: hex(cluster)?, nonce: hex(nonce)? };
-    let (numbers, checksum) = name.rsplit_once('-')?;
-    let numbers: Vec<u64> = numbers.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-    Some((QueueId(queue.parse().ok()?), writer, numbers.try_into().ok()?, hex(checksum)?.try_into().ok()?))
+/// The parts that both kinds of key have.
+struct Fields<const N: usize> {
+    queue: QueueId,
+    writer: WriterId,
+    /// The decimal numbers of the object's name.
+    numbers: [u64; N],
+    checksum: u32,
+}
+
+impl<const N: usize> Fields<N> {
+    fn parse(key: &str) -> Option<Self> {
+        let [cluster, _, queue, nonce, _, name] = key.split('/').collect::<Vec<_>>()[..] else { return None };
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        let (numbers, checksum) = name.rsplit_once('-')?;
+        let numbers: Vec<u64> = numbers.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        Some(Self {
+            queue: QueueId(queue.parse().ok()?),
+            writer: WriterId { cluster: hex(cluster)?, nonce: hex(nonce)? },
+            numbers: numbers.try_into().ok()?,
+            checksum: hex(checksum)?.try_into().ok()?,
+        })
+    }
 }

@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use warren_replication::archive::Run;
 use warren_types::{Index, QueueId};
 
+use crate::cache::Log;
 use crate::object::Block;
 use crate::{Bucket, BucketError, EntriesKey};
 
@@ -30,13 +31,16 @@ impl Bucket {
         first: Index,
         max_bytes: u64,
     ) -> Result<Vec<Bytes>, BucketError> {
-        let key = self.key_of((queue, run.writer), first).await?;
+        let key = self.key_of(Log { queue, writer: run.writer }, first).await?;
         let Some(place) = self.place(key).await? else { return Ok(Vec::new()) };
         let mut bytes = place.block.size();
         let later_keys = self.keys_after(key, run, (max_bytes / bytes).min(MAX_REQUESTS as u64 - 1) as usize);
         let mut places = vec![place];
         for later in join_all(later_keys.into_iter().map(|key| self.place(key))).await {
-            let Some(place) = later.ok().flatten().filter(|_| bytes < max_bytes) else { break };
+            let Ok(Some(place)) = later else { break };
+            if bytes >= max_bytes {
+                break;
+            }
             bytes += place.block.size();
             places.push(place);
         }
@@ -55,8 +59,7 @@ impl Bucket {
     /// Up to `limit` of the next objects of a run, as far as the cached listing has them.
     fn keys_after(&self, key: EntriesKey, run: Run, limit: usize) -> Vec<EntriesKey> {
         let cache = self.0.reader.cache.lock();
-        let next =
-            |key: &EntriesKey| cache.key((key.queue, key.writer), key.last.next()).filter(|_| key.last < run.last);
+        let next = |key: &EntriesKey| cache.key(Log::of(key), key.last.next()).filter(|_| key.last < run.last);
         std::iter::successors(next(&key), next).take(limit).collect()
     }
 

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes};
 use warren_buffer::{SHARE_FROM, crc32c, crc32c_of_parts};
 use warren_replication::archive::{Change, WriterId};
 use warren_replication::record::{self, RecordError};
-use warren_types::{Index, Position, QueueId};
+use warren_types::{Index, Position, QueueId, WallTime};
 
 use crate::EntriesKey;
 
@@ -41,8 +41,8 @@ impl Object {
     /// The change that records the upload of this object.
     #[must_use]
     pub fn uploaded(&self) -> Change {
-        let EntriesKey { writer, first, last_time: time, .. } = self.key;
-        Change::Uploaded { writer, first, last: self.last, time, bytes: self.bytes }
+        let EntriesKey { writer, first, last_time, .. } = self.key;
+        Change::Uploaded { writer, first, last: self.last, time: last_time.as_millis(), bytes: self.bytes }
     }
 }
 
@@ -63,7 +63,16 @@ impl ObjectBuilder {
     #[must_use]
     pub fn new(queue: QueueId, writer: WriterId, first: Index) -> Self {
         let last = first.before();
-        let key = EntriesKey { queue, writer, last, first, last_time: 0, first_time: 0, header_len: 0, checksum: 0 };
+        let key = EntriesKey {
+            queue,
+            writer,
+            last,
+            first,
+            last_time: WallTime::EPOCH,
+            first_time: WallTime::EPOCH,
+            header_len: 0,
+            checksum: 0,
+        };
         let object = Object { key, last: Position::default(), bytes: 0, parts: Vec::new() };
         Self { object, header: identity(&key), block: Vec::new(), copied: Vec::new(), block_bytes: 0, block_entries: 0 }
     }
@@ -86,12 +95,14 @@ impl ObjectBuilder {
     /// The entry is malformed, or is not the next one.
     pub fn push_verified(&mut self, entry: &Bytes) -> Result<(), RecordError> {
         let position = record::position(entry)?;
-        let time = record::time(entry)?;
+        let time = WallTime::from_millis(record::time(entry)?);
         if position.index != self.next_index() {
             return Err(RecordError::Misplaced(position.index));
         }
         let size = LENGTH_BYTES + entry.len();
-        u32::try_from(size).map_err(|_| RecordError::Malformed("too large"))?;
+        if u32::try_from(size).is_err() {
+            return Err(RecordError::Malformed("too large"));
+        }
         if self.block_bytes + size > BLOCK_BYTES {
             self.end_block();
         }
@@ -183,7 +194,9 @@ impl Block {
             let mut row = &row[..];
             let entries = index..Index(index.0.checked_add(row.get_u32_le().into())?);
             let bytes = position..position.checked_add(row.get_u32_le().into())?;
-            (!entries.is_empty() && !bytes.is_empty()).then_some(())?;
+            if entries.is_empty() || bytes.is_empty() {
+                return None;
+            }
             index = entries.end;
             position = bytes.end;
             blocks.push(Self { entries, bytes, checksum: row.get_u32_le() });

@@ -28,7 +28,8 @@ impl Bucket {
         contents: Bytes,
     ) -> Result<CheckpointKey, BucketError> {
         let key = CheckpointKey { queue, writer, checkpoint, checksum: checksum(contents.clone()).await? };
-        self.put(&key.to_string(), contents).await.map(|()| key)
+        self.put(&key.to_string(), contents).await?;
+        Ok(key)
     }
 
     /// Reads an encoded checkpoint.
@@ -37,8 +38,10 @@ impl Bucket {
     /// The object is missing or does not match its key, or the bucket is unavailable.
     pub async fn get_checkpoint(&self, key: &CheckpointKey) -> Result<Bytes, BucketError> {
         let contents = self.get(&key.to_string()).await?;
-        let is_intact = checksum(contents.clone()).await? == key.checksum;
-        is_intact.then_some(contents).ok_or_else(|| BucketError::Damaged(key.to_string()))
+        if checksum(contents.clone()).await? != key.checksum {
+            return Err(BucketError::Damaged(key.to_string()));
+        }
+        Ok(contents)
     }
 
     /// The writers that have a directory for a queue under this cluster ID, including deposed ones.

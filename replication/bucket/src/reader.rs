@@ -74,7 +74,7 @@ impl Bucket {
         first: Index,
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, BucketError> {
-        let wanted = Wanted { log: (queue, run.writer), first, last: run.last, max_bytes };
+        let wanted = Wanted { log: Log { queue, writer: run.writer }, first, last: run.last, max_bytes };
         self.with_fallback(wanted, Box::pin(self.read_cached(wanted))).await
     }
 
@@ -83,7 +83,7 @@ impl Bucket {
     /// # Errors
     /// No object has `first` intact, or the bucket is unavailable.
     pub async fn read_uncached(&self, queue: QueueId, run: Run, first: Index) -> Result<Vec<Bytes>, BucketError> {
-        let wanted = Wanted { log: (queue, run.writer), first, last: run.last, max_bytes: usize::MAX };
+        let wanted = Wanted { log: Log { queue, writer: run.writer }, first, last: run.last, max_bytes: usize::MAX };
         let read = async { self.entries(&self.plan(wanted.log, first, u64::MAX).await?, wanted).await };
         self.with_fallback(wanted, Box::pin(read)).await
     }
@@ -117,12 +117,8 @@ impl Bucket {
         let entries = self.entries(&chunk, wanted).await?;
         let is_first_read = cache.lock().touch(&chunk, Index(first.0 + entries.len() as u64));
         if is_first_read && chunk.preceding > 0 {
-            tokio::spawn(warren_tasks::inherited(self.clone().read_ahead(
-                log,
-                chunk.entries.end,
-                last,
-                chunk.preceding,
-            )));
+            let read_ahead = self.clone().read_ahead(log, chunk.entries.end, last, chunk.preceding);
+            tokio::spawn(warren_tasks::inherited(read_ahead));
         }
         Ok(entries)
     }
@@ -131,7 +127,7 @@ impl Bucket {
     async fn read_any_object(&self, wanted: Wanted) -> Result<Vec<Bytes>, BucketError> {
         let Wanted { log, first, max_bytes, .. } = wanted;
         let mut result = Err(missing(log, first));
-        let mut keys = self.objects(log.0, log.1, first, PAGE).await?;
+        let mut keys = self.objects(log.queue, log.writer, first, PAGE).await?;
         keys.retain(|key| key.first <= first);
         for key in keys {
             result = match self.chunk_of(key, first, max_bytes as u64).await {
@@ -177,7 +173,7 @@ impl Bucket {
         if let Some(key) = cache.lock().key(log, entry) {
             return Ok(key);
         }
-        let keys = self.objects(log.0, log.1, entry, PAGE).await?;
+        let keys = self.objects(log.queue, log.writer, entry, PAGE).await?;
         cache.lock().add_keys(&keys);
         keys.into_iter().find(|key| key.first <= entry).ok_or_else(|| missing(log, entry))
     }
@@ -256,7 +252,7 @@ impl Bucket {
         let contents = self.contents(chunk).await?;
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for (block, contents) in chunk.blocks.iter().zip(contents).skip_while(|it| it.0.entries.end <= first) {
+        for (block, contents) in chunk.blocks.iter().zip(contents).skip_while(|(block, _)| block.entries.end <= first) {
             let mut rest = &contents[..];
             for index in block.entries.start.0..block.entries.end.0 {
                 let entry = take_entry(&mut rest).ok_or_else(|| damaged(&chunk.key, Index(index)))?;
@@ -274,8 +270,9 @@ impl Bucket {
     }
 }
 
-fn missing((queue, writer): Log, index: Index) -> BucketError {
-    BucketError::Missing(format!("the object with entry {index} in {}", keys::entries_directory(queue, writer)))
+fn missing(log: Log, index: Index) -> BucketError {
+    let directory = keys::entries_directory(log.queue, log.writer);
+    BucketError::Missing(format!("the object with entry {index} in {directory}"))
 }
 
 fn damaged(key: &EntriesKey, index: Index) -> BucketError {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStoreExt, PutPayload};
+use warren_types::WallTime;
 
 use crate::body::{has_contents, read_parts};
 use crate::{Backend, Bucket, BucketError, blocking, directory};
@@ -28,8 +29,8 @@ pub struct Listed {
     pub key: String,
     /// Its size in bytes.
     pub size: u64,
-    /// When it was written, in milliseconds since 1970 by the bucket's clock.
-    pub modified: u64,
+    /// When it was written, by the bucket's clock.
+    pub modified: WallTime,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -79,7 +80,10 @@ impl Bucket {
         self.request(Operation::Get, async {
             let stored = timed(0, self.0.store.get(&path)).await?;
             let is_equal = stored.meta.size == size && timed(size, has_contents(stored, parts)).await?;
-            is_equal.then_some(()).ok_or_else(|| BucketError::Damaged(format!("{key} differs from what was written")))
+            if !is_equal {
+                return Err(BucketError::Damaged(format!("{key} differs from what was written")));
+            }
+            Ok(())
         })
         .await
     }
@@ -147,8 +151,8 @@ impl Bucket {
             {
                 let key = String::from(object.location);
                 if key.as_str() > after && key != directory::MARKER {
-                    let modified = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
-                    found.push(Listed { key, size: object.size, modified });
+                    let millis = object.last_modified.timestamp_millis().try_into().unwrap_or(0);
+                    found.push(Listed { key, size: object.size, modified: WallTime::from_millis(millis) });
                 }
                 if found.len() > limit.saturating_add(PAGE) {
                     keep_first(&mut found);
@@ -177,6 +181,9 @@ impl Bucket {
 
     /// Deletes objects. Absent ones are ignored.
     ///
+    /// The bucket checks no precondition. The caller must have established that no reader and no restore needs the
+    /// objects, including those of a copy of the cluster that uses the same bucket.
+    ///
     /// # Errors
     /// The bucket is unavailable. Any of the objects may have been deleted.
     pub async fn delete(&self, keys: Vec<String>) -> Result<(), BucketError> {
@@ -186,11 +193,14 @@ impl Bucket {
                 let mut results = self.0.store.delete_stream(stream::iter(paths).map(Ok).boxed());
                 loop {
                     // `object_store` panics if the response names a key that was not in the request.
-                    let result =
-                        AssertUnwindSafe(warren_tasks::isolated(timed(0, results.try_next()))).catch_unwind().await;
-                    match result.map_err(|_| BucketError::unavailable("the response to a deletion is invalid"))? {
+                    let next = AssertUnwindSafe(warren_tasks::isolated(timed(0, results.try_next())));
+                    let Ok(result) = next.catch_unwind().await else {
+                        return Err(BucketError::unavailable("the response to a deletion is invalid"));
+                    };
+                    match result {
                         Ok(Some(_)) | Err(BucketError::Missing(_)) => {}
-                        end => return end.map(drop),
+                        Ok(None) => return Ok(()),
+                        Err(error) => return Err(error),
                     }
                 }
             })
@@ -219,13 +229,15 @@ impl Bucket {
         });
         let result = checked.await;
         let counters = &mut *self.0.counters.lock();
-        *match operation {
-            Operation::Put => &mut counters.puts,
-            Operation::Get => &mut counters.gets,
-            Operation::List => &mut counters.lists,
-            Operation::Delete => &mut counters.deletes,
-        } += 1;
-        counters.errors += u64::from(!matches!(result, Ok(_) | Err(BucketError::Missing(_))));
+        match operation {
+            Operation::Put => counters.puts += 1,
+            Operation::Get => counters.gets += 1,
+            Operation::List => counters.lists += 1,
+            Operation::Delete => counters.deletes += 1,
+        }
+        if let Err(BucketError::Damaged(_) | BucketError::Unavailable(_)) = &result {
+            counters.errors += 1;
+        }
         result
     }
 }
@@ -253,6 +265,8 @@ async fn timed<T, E: Into<BucketError>>(
     step: impl Future<Output = Result<T, E>>,
 ) -> Result<T, BucketError> {
     let limit = TIMEOUT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
-    let result = tokio::time::timeout(limit, step).await;
-    result.map_err(|_| BucketError::Unavailable(format!("a request timed out after {limit:?}")))?.map_err(Into::into)
+    match tokio::time::timeout(limit, step).await {
+        Ok(result) => result.map_err(Into::into),
+        Err(_) => Err(BucketError::Unavailable(format!("a request timed out after {limit:?}"))),
+    }
 }

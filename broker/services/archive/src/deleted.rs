@@ -5,16 +5,42 @@
 //! run on a witness without a bucket. Concurrent searches are harmless.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use warren_bucket::keys;
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
 use crate::host::Host;
 use crate::job::{Context, Failure, PAGE};
 use crate::{Activity, CHECK_INTERVAL};
+
+/// The contents of a tombstone's key.
+struct Tombstone {
+    queue: QueueId,
+    time: WallTime,
+}
+
+impl Tombstone {
+    fn parse(key: &str) -> Option<Self> {
+        let (queue, millis) = key.rsplit('/').next()?.split_once('-')?;
+        Some(Self { queue: QueueId(queue.parse().ok()?), time: WallTime::from_millis(millis.parse().ok()?) })
+    }
+
+    fn key(&self, directory: &str) -> String {
+        format!("{directory}/{:020}-{:015}", self.queue, self.time.as_millis())
+    }
+}
+
+/// A queue that has tombstones. The one that expires first sorts first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MarkedQueue {
+    /// The time of its newest tombstone; `None` if the queue exists.
+    deleted_at: Option<WallTime>,
+    queue: QueueId,
+    /// The times of all its tombstones.
+    times: Vec<WallTime>,
+}
 
 /// Searches at most once per period, and only after the set of queues has changed or a tombstone has expired.
 pub(crate) async fn run<H: Host>(context: &Context<H>) {
@@ -25,9 +51,8 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
     let mut failures = 0;
     loop {
         sleep(CHECK_INTERVAL).await;
-        if host.nodes().iter().filter(|node| node.serves_queues()).map(|node| node.process).min()
-            != Some(host.process())
-        {
+        let searcher = host.nodes().iter().filter(|node| node.serves_queues()).map(|node| node.process).min();
+        if searcher != Some(host.process()) {
             searched = None;
             expiry = None;
             archiver.report(Activity::DeletedQueues, None);
@@ -46,7 +71,7 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
         if result.is_ok() {
             searched = topology;
             failures = 0;
-            not_before = Instant::now() + Duration::from_millis(settings.period());
+            not_before = Instant::now() + settings.period();
         } else {
             failures += 1;
             not_before = Instant::now() + settings.backoff(failures);
@@ -57,18 +82,18 @@ pub(crate) async fn run<H: Host>(context: &Context<H>) {
 }
 
 /// Writes missing tombstones and processes expired ones. `expiry` receives the time of the oldest remaining one.
-async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Result<(), Failure> {
+async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<WallTime>) -> Result<(), Failure> {
     let Context { host, bucket, cluster, archiver, .. } = context;
     let directory = format!("{}/deleted", keys::cluster_directory(*cluster));
-    let key = |queue: QueueId, time: u64| format!("{directory}/{queue:020}-{time:015}");
-    let mut tombstones = BTreeMap::<QueueId, Vec<u64>>::new();
+    let mut tombstones = BTreeMap::<QueueId, Vec<WallTime>>::new();
     for object in bucket.list(&directory).await? {
-        if let Some((queue, time)) = parse(&object.key) {
+        if let Some(Tombstone { queue, time }) = Tombstone::parse(&object.key) {
             tombstones.entry(queue).or_default().push(time);
         }
     }
     let names = bucket.directories(&keys::queues_directory(*cluster)).await?;
-    if !(names.is_empty() && tombstones.is_empty() || host.catch_up().await) {
+    let has_objects = !names.is_empty() || !tombstones.is_empty();
+    if has_objects && !host.catch_up().await {
         return Err(Failure::Interrupted);
     }
     for name in names {
@@ -80,32 +105,37 @@ async fn search<H: Host>(context: &Context<H>, expiry: &mut Option<u64>) -> Resu
             && !bucket.list_after(&keys::queue_directory(*cluster, queue), "", 1).await?.is_empty()
         {
             let now = host.now().max(archiver.state.lock().horizon.steady_time);
-            bucket.put(&key(queue, now), Bytes::from_static(b"\n")).await?;
+            bucket.put(&Tombstone { queue, time: now }.key(&directory), Bytes::from_static(b"\n")).await?;
             tombstones.insert(queue, vec![now]);
         }
     }
 
-    // A cluster that was restored from disk snapshots may have the queue again. Only its tombstones are then deleted.
-    let due = |(queue, times): (QueueId, Vec<u64>)| {
-        let deleted_at = times.iter().max().filter(|_| host.was_deleted(queue));
-        (deleted_at.copied(), queue, times)
-    };
-    let mut tombstones: Vec<_> = tombstones.into_iter().map(due).collect();
-    tombstones.sort_unstable();
-    for (due, queue, times) in tombstones {
-        *expiry = due.or(Some(0));
-        if due > Some(context.deletion_cutoff()) {
-            return Ok(());
-        } else if due.is_some() {
+    let mut marked = Vec::new();
+    for (queue, times) in tombstones {
+        // A cluster that was restored from disk snapshots may have the queue again. Only its tombstones are then deleted.
+        let deleted_at = if host.was_deleted(queue) { times.iter().copied().max() } else { None };
+        marked.push(MarkedQueue { deleted_at, queue, times });
+    }
+    marked.sort_unstable();
+    for MarkedQueue { deleted_at, queue, times } in marked {
+        *expiry = Some(deleted_at.unwrap_or(WallTime::EPOCH));
+        let cutoff = context.deletion_cutoff();
+        if let Some(deleted_at) = deleted_at {
+            if deleted_at > cutoff {
+                return Ok(());
+            }
             delete_objects(context, queue).await?;
         }
-        let keys = times.into_iter().map(|time| key(queue, time)).collect();
+        // The tombstones are deleted last, so that an interrupted deletion resumes.
+        let keys = times.into_iter().map(|time| Tombstone { queue, time }.key(&directory)).collect();
         context.delete(keys).await?;
     }
     *expiry = None;
     Ok(())
 }
 
+/// Deletes all objects of a queue. A current catalog must have shown that the queue was deleted, and its newest
+/// tombstone must not be later than [`Context::deletion_cutoff`].
 async fn delete_objects<H: Host>(context: &Context<H>, queue: QueueId) -> Result<(), Failure> {
     loop {
         let objects = context.bucket.list_after(&keys::queue_directory(context.cluster, queue), "", PAGE).await?;
@@ -115,9 +145,4 @@ async fn delete_objects<H: Host>(context: &Context<H>, queue: QueueId) -> Result
             return Ok(());
         }
     }
-}
-
-fn parse(key: &str) -> Option<(QueueId, u64)> {
-    let (queue, time) = key.rsplit('/').next()?.split_once('-')?;
-    Some((QueueId(queue.parse().ok()?), time.parse().ok()?))
 }

@@ -7,7 +7,7 @@ use warren_membership::Membership;
 use warren_replication::archive::{ArchivedCheckpoint, Change};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
-use warren_types::{Epoch, Index, Process, QueueId};
+use warren_types::{Epoch, Index, Process, QueueId, WallTime};
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,13 @@ impl ClusterNode {
     pub(crate) fn serves_queues(&self) -> bool {
         self.is_alive && !self.is_witness
     }
+}
+
+/// A summary of the catalog that changes whenever a queue is declared or deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Topology {
+    pub(crate) next_queue: QueueId,
+    pub(crate) queues: usize,
 }
 
 /// The methods for queues are those of [`Shards`].
@@ -45,8 +52,8 @@ pub(crate) trait Host: Send + Sync + 'static {
     ) -> impl Future<Output = Option<(ArchivedCheckpoint, Bytes)>> + Send;
     fn propose(&self, queue: QueueId, epoch: Epoch, change: Change);
 
-    /// The cluster's time in milliseconds since 1970 (§6.12).
-    fn now(&self) -> u64;
+    /// The cluster's time (§6.12).
+    fn now(&self) -> WallTime;
     fn has_lease(&self) -> bool;
     fn process(&self) -> Process;
     fn nodes(&self) -> Vec<ClusterNode>;
@@ -55,8 +62,7 @@ pub(crate) trait Host: Send + Sync + 'static {
 
     /// Waits until the catalog is current. Returns `false` if that cannot be confirmed.
     fn catch_up(&self) -> impl Future<Output = bool> + Send;
-    /// A value that changes whenever a queue is declared or deleted.
-    fn topology(&self) -> (QueueId, usize);
+    fn topology(&self) -> Topology;
     /// Whether the catalog has assigned this ID, and no longer has the queue.
     fn was_deleted(&self, queue: QueueId) -> bool;
     /// A queue that this node leads, and that a policy archives.
@@ -95,8 +101,8 @@ impl Host for LocalNode {
         self.shards.change_archive(queue, epoch, change);
     }
 
-    fn now(&self) -> u64 {
-        warren_membership::clock::wall()
+    fn now(&self) -> WallTime {
+        WallTime::from_millis(warren_membership::clock::wall())
     }
 
     fn has_lease(&self) -> bool {
@@ -127,9 +133,9 @@ impl Host for LocalNode {
         self.membership.try_catch_up().await
     }
 
-    fn topology(&self) -> (QueueId, usize) {
+    fn topology(&self) -> Topology {
         let catalog = self.membership.state();
-        (catalog.next_queue(), catalog.queues().len())
+        Topology { next_queue: catalog.next_queue(), queues: catalog.queues().len() }
     }
 
     fn was_deleted(&self, queue: QueueId) -> bool {

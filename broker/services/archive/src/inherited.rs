@@ -17,9 +17,16 @@ const MAX_LISTED_QUEUES: usize = 100_000;
 /// Concurrent listings mostly return the same page.
 const MAX_LISTINGS: usize = 4;
 
+/// The last entry of an object, with its writer. The newest object sorts last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ObjectEnd {
+    last: Index,
+    writer: WriterId,
+}
+
 /// The newest object that listings have shown for each queue. One page covers hundreds of idle queues.
 pub(crate) struct NewestObjects {
-    listed: Mutex<BTreeMap<QueueId, (Index, WriterId)>>,
+    listed: Mutex<BTreeMap<QueueId, ObjectEnd>>,
     listings: Semaphore,
 }
 
@@ -30,7 +37,8 @@ impl NewestObjects {
 
     /// Whether a listing shows the end of a queue's last run. `false` does not prove that the object is missing.
     async fn shows(&self, bucket: &Bucket, queue: QueueId, run: Run) -> Result<bool, BucketError> {
-        let is_listed = || self.listed.lock().get(&queue) == Some(&(run.last, run.writer));
+        let wanted = ObjectEnd { last: run.last, writer: run.writer };
+        let is_listed = || self.listed.lock().get(&queue) == Some(&wanted);
         let _listing = self.listings.acquire().await;
         if !is_listed() {
             // SeaweedFS skips a directory if the listing starts at its name. Every writer's name sorts after `0`.
@@ -41,8 +49,9 @@ impl NewestObjects {
                 listed.clear();
             }
             for key in page.iter().filter_map(|object| EntriesKey::parse(&object.key)) {
-                let newest = listed.entry(key.queue).or_insert((key.last, key.writer));
-                *newest = (key.last, key.writer).max(*newest);
+                let end = ObjectEnd { last: key.last, writer: key.writer };
+                let newest = listed.entry(key.queue).or_insert(end);
+                *newest = end.max(*newest);
             }
         }
         Ok(is_listed())
@@ -81,7 +90,8 @@ impl<H: Host> Job<H> {
 
     /// Fails if live messages are offloaded to a missing writer. The archive then stays valid for their bucket.
     async fn needs_rewind(&self, runs: &[Run], offloaded: Index) -> Result<bool, Failure> {
-        let (Some(last), bucket) = (runs.last(), &self.context.bucket) else { return Ok(false) };
+        let Some(last) = runs.last() else { return Ok(false) };
+        let bucket = &self.context.bucket;
         let clusters = BTreeSet::from_iter(runs.iter().map(|run| run.writer.cluster));
         let mut missing = runs.to_vec();
         for cluster in clusters {

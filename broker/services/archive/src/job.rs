@@ -10,7 +10,7 @@ use warren_bucket::{Bucket, BucketError};
 use warren_memory::Reservation;
 use warren_replication::archive::{Archive, Change, WriterId};
 use warren_shard::step::ArchiveProgress;
-use warren_types::{CLOCK_TOLERANCE, Index, QueueId};
+use warren_types::{CLOCK_TOLERANCE, Index, QueueId, WallTime};
 
 use crate::host::Host;
 use crate::inherited::NewestObjects;
@@ -104,25 +104,33 @@ impl<H: Host> Context<H> {
         self.may_write() && self.archiver.state.lock().deletion_allowed_until > Some(Instant::now())
     }
 
-    /// No restore needs a state of this queue from before this time, in milliseconds since 1970. It follows the restore
+    /// No restore needs a state of this queue from before this time. It follows the restore
     /// window, which passes neither the queue's point nor a jump of the clock.
-    pub(crate) fn cutoff(&self, queue: QueueId) -> u64 {
+    pub(crate) fn cutoff(&self, queue: QueueId) -> WallTime {
         let since = self.archiver.state.lock().horizon.partial.since_for(queue);
         self.cutoff_from(since)
     }
 
-    /// No restore needs a queue that was deleted before this time, in milliseconds since 1970.
-    pub(crate) fn deletion_cutoff(&self) -> u64 {
+    /// No restore needs a queue that was deleted before this time.
+    pub(crate) fn deletion_cutoff(&self) -> WallTime {
         let since = self.archiver.state.lock().horizon.partial.since();
         self.cutoff_from(since)
     }
 
-    fn cutoff_from(&self, partial_since: u64) -> u64 {
+    fn cutoff_from(&self, partial_since: WallTime) -> WallTime {
         let since = self.archiver.state.lock().horizon.since.max(partial_since);
-        self.host.now().saturating_sub(self.settings.retention()).min(since.saturating_sub(CLOCK_TOLERANCE))
+        let by_clock = self.host.now().minus(self.settings.retention());
+        let by_horizon = since.minus(Duration::from_millis(CLOCK_TOLERANCE));
+        by_clock.min(by_horizon)
     }
 
-    /// The only way in which the archiver deletes. It checks the permission before each request.
+    /// The only way in which the archiver deletes. The caller must have established that no reader and no restore
+    /// needs the objects.
+    ///
+    /// Each request has three further preconditions. Any of them can end at any time, which interrupts the deletion:
+    /// - The other nodes have confirmed that they use this bucket.
+    /// - This node has a lease.
+    /// - The controller's permission, which rules out a copy of the cluster, has not expired.
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), Failure> {
         for page in keys.chunks(PAGE) {
             if !self.may_delete() {

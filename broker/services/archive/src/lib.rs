@@ -33,7 +33,7 @@ use tracing::{info, warn};
 use warren_broker::shard::Shards;
 use warren_bucket::Bucket;
 use warren_membership::{Membership, clock};
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
 use host::{Host, LocalNode};
 use job::Context;
@@ -148,7 +148,7 @@ impl Archiver {
         loop {
             let now = host.now();
             let queue = host.any_archived_queue();
-            self.state.lock().status.current_at = if queue.is_some() { 0 } else { now };
+            self.state.lock().status.current_at = if queue.is_some() { WallTime::EPOCH } else { now };
             let error = |queue| format!("a policy archives {}, but archive.url is not set", host.describe(queue));
             self.report(Activity::Setup, queue.map(error));
             clock::tick(CHECK_INTERVAL).await;
@@ -163,6 +163,8 @@ impl Archiver {
             (Some(_), None) => info!(?activity, "archiving has recovered"),
             _ => {}
         }
-        errors.extend(error.map(|error| (activity, error)));
+        if let Some(error) = error {
+            errors.insert(activity, error);
+        }
     }
 }

@@ -8,12 +8,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use warren_bucket::BucketError;
 use warren_shard::step::ArchiveProgress;
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
 use crate::host::Host;
 use crate::job::{Context, Failure, Job};
-use crate::settings::millis;
-use crate::tracker::Tracker;
+use crate::tracker::{IMMEDIATELY, Tracker};
 use crate::{Activity, Completeness};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,18 +21,30 @@ const MAX_UPLOADS: usize = 32;
 const MAX_SWEEPS: usize = 4;
 /// A single failure is normal, for example during a failover.
 const REPORT_AFTER_FAILURES: u32 = 2;
-/// A clock that goes back by more milliseconds invalidates the schedule.
-const CLOCK_TOLERANCE: u64 = 1000;
+/// A clock that goes back by more than this invalidates the schedule.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 struct Queue {
     tracker: Tracker,
     is_busy: bool,
     /// The end of the last upload job, or of the backoff after it.
-    not_before: u64,
+    not_before: WallTime,
 }
 
-type ByTime = BTreeSet<(u64, QueueId)>;
-type Outcome<H> = (Job<H>, Result<(), Failure>);
+/// A queue with its time in one of the scheduler's indexes. The earliest one sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct TimedQueue {
+    time: WallTime,
+    queue: QueueId,
+}
+
+type ByTime = BTreeSet<TimedQueue>;
+
+/// A job that has ended.
+struct Outcome<H> {
+    job: Job<H>,
+    result: Result<(), Failure>,
+}
 
 /// The jobs of one kind.
 struct Lane<H> {
@@ -49,13 +60,21 @@ struct Lane<H> {
 
 impl<H: Host> Lane<H> {
     fn new() -> Self {
-        let (due, running, failures, errors) = Default::default();
-        Self { due, running, failures, errors, pauses: 0, paused_until: Instant::now() }
+        Self {
+            due: ByTime::new(),
+            running: JoinSet::new(),
+            failures: BTreeMap::new(),
+            errors: BTreeMap::new(),
+            pauses: 0,
+            paused_until: Instant::now(),
+        }
     }
 
-    fn next(&self, now: u64, max_running: usize) -> Option<QueueId> {
-        let &(due, queue) = self.due.first()?;
-        (due <= now && self.running.len() < max_running && self.paused_until <= Instant::now()).then_some(queue)
+    /// The queue whose job may start now.
+    fn next(&self, now: WallTime, max_running: usize) -> Option<QueueId> {
+        let first = self.due.first()?;
+        let may_start = first.time <= now && self.running.len() < max_running && self.paused_until <= Instant::now();
+        may_start.then_some(first.queue)
     }
 
     fn clear_failures(&mut self, queue: QueueId) {
@@ -63,9 +82,10 @@ impl<H: Host> Lane<H> {
         self.errors.remove(&queue);
     }
 
-    /// Records the result of a job. After a failure, returns the milliseconds until the retry.
-    fn record(&mut self, (Job { context, queue, .. }, result): &Outcome<H>) -> Option<u64> {
-        let Err(failure) = result else {
+    /// Records the result of a job. After a failure, returns the delay until the retry.
+    fn record(&mut self, outcome: &Outcome<H>) -> Option<Duration> {
+        let Job { context, queue, .. } = &outcome.job;
+        let Err(failure) = &outcome.result else {
             self.pauses = 0;
             self.paused_until = Instant::now();
             self.clear_failures(*queue);
@@ -80,7 +100,7 @@ impl<H: Host> Lane<H> {
         if self.pauses.max(*failures) >= REPORT_AFTER_FAILURES && !matches!(failure, Failure::Interrupted) {
             self.errors.insert(*queue, format!("{}: {failure}", context.host.describe(*queue)));
         }
-        Some(millis(context.settings.backoff(*failures)))
+        Some(context.settings.backoff(*failures))
     }
 }
 
@@ -94,7 +114,7 @@ struct Scheduler<H> {
     archived_queues: u64,
     unarchived_bytes: u64,
     /// The start of the last complete poll. All changes before it are known.
-    polled_at: u64,
+    polled_at: WallTime,
 }
 
 pub(crate) async fn run<H: Host>(context: &Arc<Context<H>>) {
@@ -106,7 +126,7 @@ pub(crate) async fn run<H: Host>(context: &Arc<Context<H>>) {
         behind: ByTime::new(),
         archived_queues: 0,
         unarchived_bytes: 0,
-        polled_at: 0,
+        polled_at: WallTime::EPOCH,
     };
     let mut next_poll = Instant::now();
     loop {
@@ -117,14 +137,14 @@ pub(crate) async fn run<H: Host>(context: &Arc<Context<H>>) {
                 next_poll = Instant::now() + delay.min(context.settings.interval / 4);
             }
             Some(Ok(outcome)) = scheduler.uploads.running.join_next() => {
-                let delay = scheduler.uploads.record(&outcome).unwrap_or(0);
-                scheduler.finish(outcome.0, context.host.now() + delay).await;
+                let delay = scheduler.uploads.record(&outcome).unwrap_or(Duration::ZERO);
+                scheduler.finish(outcome.job, context.host.now().plus(delay)).await;
             }
             Some(Ok(mut outcome)) = scheduler.sweeps.running.join_next() => {
                 if let Some(delay) = scheduler.sweeps.record(&outcome) {
-                    outcome.0.leadership.sweep_at = Some(context.host.now() + delay);
+                    outcome.job.leadership.sweep_at = Some(context.host.now().plus(delay));
                 }
-                scheduler.finish(outcome.0, 0).await;
+                scheduler.finish(outcome.job, IMMEDIATELY).await;
             }
         }
         scheduler.start_jobs();
@@ -134,12 +154,12 @@ pub(crate) async fn run<H: Host>(context: &Arc<Context<H>>) {
 impl<H: Host> Scheduler<H> {
     async fn poll(&mut self) {
         let now = self.context.host.now();
-        if now + CLOCK_TOLERANCE < self.polled_at {
-            self.polled_at = 0;
+        if now.plus(CLOCK_TOLERANCE) < self.polled_at {
+            self.polled_at = WallTime::EPOCH;
             for id in Vec::from_iter(self.queues.keys().copied()) {
                 self.update(id, |queue| {
                     queue.tracker.reset_times();
-                    queue.not_before = 0;
+                    queue.not_before = IMMEDIATELY;
                 });
             }
         }
@@ -161,7 +181,7 @@ impl<H: Host> Scheduler<H> {
         changed.known_until = self.polled_at;
         // Without a lease, another node may have confirmed messages of the queues that this one seems to lead.
         let limit = if has_lease { self.polled_at } else { status.current_at };
-        status.current_at = self.behind.first().map_or(limit, |(time, _)| limit.min(*time));
+        status.current_at = self.behind.first().map_or(limit, |oldest| limit.min(oldest.time));
         status.queues = self.archived_queues;
         status.unarchived_bytes = self.unarchived_bytes;
     }
@@ -189,7 +209,7 @@ impl<H: Host> Scheduler<H> {
         self.insert(id, queue);
     }
 
-    async fn finish(&mut self, job: Job<H>, not_before: u64) {
+    async fn finish(&mut self, job: Job<H>, not_before: WallTime) {
         self.update(job.queue, |queue| {
             if queue.tracker.leadership.writer == job.started_by {
                 queue.tracker.leadership = job.leadership;
@@ -204,21 +224,23 @@ impl<H: Host> Scheduler<H> {
     fn start_jobs(&mut self) {
         let now = self.context.host.now();
         // Sweeps start first, because an overloaded queue always has an upload due.
-        while let Some(id) = self.sweeps.next(now, MAX_SWEEPS).filter(|_| self.context.may_delete())
+        while let Some(id) = self.sweeps.next(now, MAX_SWEEPS)
+            && self.context.may_delete()
             && let Some(mut job) = self.claim(id)
         {
             self.sweeps.running.spawn(warren_tasks::inherited(async move {
                 let result = job.sweep().await;
-                (job, result)
+                Outcome { job, result }
             }));
         }
-        while let Some(id) = self.uploads.next(now, MAX_UPLOADS).filter(|_| self.context.may_write())
+        while let Some(id) = self.uploads.next(now, MAX_UPLOADS)
+            && self.context.may_write()
             && let Some(mut job) = self.claim(id)
         {
             let flush_due = self.queues.get(&id).and_then(|queue| queue.tracker.flush_due(&self.context.settings));
             self.uploads.running.spawn(warren_tasks::inherited(async move {
                 let result = job.upload(flush_due.is_some_and(|due| due <= now)).await;
-                (job, result)
+                Outcome { job, result }
             }));
         }
     }
@@ -238,7 +260,7 @@ impl<H: Host> Scheduler<H> {
 
     fn insert(&mut self, id: QueueId, queue: Queue) {
         for (index, time) in self.indexes(&queue) {
-            index.insert((time, id));
+            index.insert(TimedQueue { time, queue: id });
         }
         if let Some(bytes) = queue.tracker.unarchived_bytes {
             self.archived_queues += 1;
@@ -250,7 +272,7 @@ impl<H: Host> Scheduler<H> {
     fn remove(&mut self, id: QueueId) -> Option<Queue> {
         let queue = self.queues.remove(&id)?;
         for (index, time) in self.indexes(&queue) {
-            index.remove(&(time, id));
+            index.remove(&TimedQueue { time, queue: id });
         }
         if let Some(bytes) = queue.tracker.unarchived_bytes {
             self.archived_queues -= 1;
@@ -260,10 +282,13 @@ impl<H: Host> Scheduler<H> {
     }
 
     /// The indexes that list a queue, each with the queue's time in it.
-    fn indexes(&mut self, Queue { tracker, is_busy, not_before }: &Queue) -> impl Iterator<Item = (&mut ByTime, u64)> {
+    fn indexes(&mut self, queue: &Queue) -> impl Iterator<Item = (&mut ByTime, WallTime)> {
+        let tracker = &queue.tracker;
+        let upload_at = if queue.is_busy { None } else { tracker.due.map(|due| due.max(queue.not_before)) };
+        let sweep_at = if queue.is_busy { None } else { tracker.leadership.sweep_at };
         let indexes = [
-            (&mut self.uploads.due, tracker.due.filter(|_| !is_busy).map(|due| due.max(*not_before))),
-            (&mut self.sweeps.due, tracker.leadership.sweep_at.filter(|_| !is_busy)),
+            (&mut self.uploads.due, upload_at),
+            (&mut self.sweeps.due, sweep_at),
             (&mut self.behind, tracker.current_at),
         ];
         indexes.into_iter().filter_map(|(index, time)| Some((index, time?)))

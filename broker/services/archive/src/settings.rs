@@ -23,14 +23,16 @@ impl Settings {
         self.restore_window.min(Duration::from_secs(600)) + 2 * self.interval + Duration::from_secs(5)
     }
 
-    /// The age in milliseconds at which no restore needs a state any more.
-    pub(crate) fn retention(&self) -> u64 {
-        millis(self.restore_window + self.margin())
+    /// The age at which no restore needs a state any more.
+    pub(crate) fn retention(&self) -> Duration {
+        self.restore_window + self.margin()
     }
 
-    /// The milliseconds between the checkpoints of a changing queue, and between two searches for expired objects.
-    pub(crate) fn period(&self) -> u64 {
-        millis((self.restore_window / 4).min(Duration::from_secs(3600)).max(self.interval))
+    /// The time between the checkpoints of a changing queue, and between two searches for expired objects.
+    pub(crate) fn period(&self) -> Duration {
+        let period = (self.restore_window / 4).min(Duration::from_secs(3600)).max(self.interval);
+        // The wall clock and the monotonic clock both measure it, so it has the resolution of the former.
+        Duration::from_millis(period.as_millis().try_into().unwrap_or(u64::MAX))
     }
 
     /// The delay after this many consecutive failures.
@@ -38,8 +40,4 @@ impl Settings {
         let max = self.interval.clamp(Duration::from_secs(1), Duration::from_secs(15));
         Duration::from_millis(100 << failures.min(8)).min(max)
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

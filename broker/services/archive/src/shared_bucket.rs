@@ -83,7 +83,8 @@ impl Handshakes {
         Ok(())
     }
 
-    /// Removes and returns the markers for this node's earlier processes.
+    /// Removes and returns the markers for this node's earlier processes. They may be deleted, because only the
+    /// process that a marker confirms depends on it.
     fn take_obsolete(&mut self) -> Vec<String> {
         let of_node = format!("{}/{}-", self.directory, self.own.node);
         let of_process = format!("{}/{}/", self.directory, name(self.own));

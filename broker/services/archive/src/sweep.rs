@@ -2,21 +2,26 @@
 //!
 //! The *anchor* is the newest checkpoint from before the restore window. Every restore can start there or later.
 
+use std::time::Duration;
+
 use warren_bucket::{BucketError, CheckpointKey};
 use warren_replication::archive::{Archive, Change, WriterId};
-use warren_types::{Index, is_ahead};
+use warren_types::{Index, WallTime, is_ahead};
 
 use crate::host::Host;
 use crate::job::{Failure, Job, PAGE};
-use crate::tracker::expires_through;
+use crate::tracker::{checkpoint_time, expires_through};
 
-/// The checkpoints that can be the anchor, best first. None is later than `cutoff`, in milliseconds since 1970.
+/// The pause between two pages of deletions, in which the queue's uploads get a turn.
+const PAGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The checkpoints that can be the anchor, best first. None is later than `cutoff`.
 pub(crate) fn anchors(
     listed: &[CheckpointKey],
     archive: &Archive,
     own: WriterId,
     is_archiving: bool,
-    cutoff: u64,
+    cutoff: WallTime,
 ) -> Vec<CheckpointKey> {
     let Some(newest) = archive.checkpoint else { return Vec::new() };
     let qualifies = |&CheckpointKey { writer, checkpoint, .. }: &CheckpointKey| {
@@ -27,7 +32,7 @@ pub(crate) fn anchors(
         // While uploads fail, the last usable checkpoint is kept however old it is.
         let is_reached = checkpoint.at.index <= archive.end || !is_archiving;
         let is_recorded = checkpoint.at <= newest.at && checkpoint.needed <= newest.needed;
-        checkpoint.time <= cutoff && is_of_this_log && is_reached && is_recorded
+        checkpoint_time(&checkpoint) <= cutoff && is_of_this_log && is_reached && is_recorded
     };
     let mut anchors: Vec<_> = listed.iter().copied().filter(qualifies).collect();
     anchors.sort_by_key(|key| std::cmp::Reverse((key.checkpoint.at, key.checkpoint.time)));
@@ -46,8 +51,29 @@ fn would_break(anchor: &CheckpointKey, later: &CheckpointKey) -> bool {
     later.checkpoint.at < anchor.checkpoint.at || later.checkpoint.needed < anchor.checkpoint.needed
 }
 
+/// Whether a sweep with this anchor would break a checkpoint that a restore may still need.
+fn breaks_later_checkpoint(
+    anchor: &CheckpointKey,
+    listed: &[CheckpointKey],
+    archive: &Archive,
+    cutoff: WallTime,
+    now: WallTime,
+) -> bool {
+    // No later anchor may ever follow the newest checkpoint, so it waits only for the restore window.
+    let is_newest = archive.checkpoint == Some(anchor.checkpoint);
+    let after = if is_newest { cutoff } else { checkpoint_time(&anchor.checkpoint) };
+    listed.iter().any(|other| {
+        let time = checkpoint_time(&other.checkpoint);
+        let is_later = time > after && !is_ahead(time.as_millis(), now.as_millis());
+        is_later && would_break(anchor, other)
+    })
+}
+
 impl<H: Host> Job<H> {
     /// Commits the expiry, deletes the expired objects of all writers under this cluster's ID, and records that.
+    ///
+    /// A checkpoint is deleted only if an intact anchor supersedes it, and the log does not name it as the newest one.
+    /// Entries are deleted only after the log has committed their expiry, so no later leader reads them.
     pub(crate) async fn sweep(&mut self) -> Result<(), Failure> {
         let progress = self.progress().await?;
         let progress = self.check_inherited(progress).await?;
@@ -65,18 +91,15 @@ impl<H: Host> Job<H> {
         }
 
         let mut candidates = anchors(&checkpoints, &archive, self.leadership.writer, progress.is_archiving, cutoff);
-        candidates.retain(|anchor| {
-            // No later anchor may ever follow the newest checkpoint, so it waits only for the restore window.
-            let after = if archive.checkpoint == Some(anchor.checkpoint) { cutoff } else { anchor.checkpoint.time };
-            let is_later = |key: &&CheckpointKey| key.checkpoint.time > after && !is_ahead(key.checkpoint.time, now);
-            !checkpoints.iter().filter(is_later).any(|later| would_break(anchor, later))
-        });
+        candidates.retain(|anchor| !breaks_later_checkpoint(anchor, &checkpoints, &archive, cutoff, now));
         if let Some(anchor) = self.first_intact(candidates).await? {
+            assert!(checkpoint_time(&anchor.checkpoint) <= cutoff, "the anchor must precede the restore window");
             let through = expires_through(&anchor.checkpoint, &archive);
             if archive.expired < through {
                 let committed = self.commit(Change::Expire(anchor.checkpoint), |it| it.expired >= through).await?;
                 archive = committed.archive.unwrap_or_default();
             }
+            assert!(archive.expired >= through, "the expiry must be committed before checkpoints are deleted");
             let older =
                 checkpoints.iter().filter(|key| supersedes(&anchor, key) && Some(key.checkpoint) != archive.checkpoint);
             let older = older.map(ToString::to_string).collect();
@@ -88,19 +111,22 @@ impl<H: Host> Job<H> {
                 let expired = &objects[..objects.partition_point(|key| key.last <= archive.expired)];
                 context.delete(expired.iter().map(ToString::to_string).collect()).await?;
                 if expired.len() == PAGE {
-                    // The queue's uploads get a turn before the next page.
-                    self.leadership.sweep_at = Some(context.host.now() + 100);
+                    self.leadership.sweep_at = Some(context.host.now().plus(PAGE_PAUSE));
                     return Ok(());
                 }
             }
             self.commit(Change::Swept(archive.expired), |it| it.swept >= archive.expired).await?;
         }
 
-        let next = checkpoints.iter().map(|key| key.checkpoint.time).filter(|time| *time > cutoff).min();
+        let next = checkpoints.iter().map(|key| checkpoint_time(&key.checkpoint)).filter(|time| *time > cutoff).min();
         // If the newest checkpoint is old but could not be the anchor, a later attempt may find it repaired or reached.
         let is_stuck = archive.checkpoint.is_some_and(|last| archive.expired < expires_through(&last, &archive));
-        let due = next.map(|time| time.min(now) + settings.retention()).or(is_stuck.then_some(now));
-        self.leadership.sweep_at = due.map(|due| due.max(now + settings.period()));
+        let due = match next {
+            Some(time) => Some(time.min(now).plus(settings.retention())),
+            None if is_stuck => Some(now),
+            None => None,
+        };
+        self.leadership.sweep_at = due.map(|due| due.max(now.plus(settings.period())));
         Ok(())
     }
 

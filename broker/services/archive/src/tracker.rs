@@ -1,19 +1,24 @@
 //! Decides when a queue needs work, and up to which time it is restorable. Times are milliseconds since 1970.
 
+use std::time::Duration;
+
 use warren_replication::archive::{Archive, ArchivedCheckpoint, WriterId};
 use warren_shard::step::ArchiveProgress;
-use warren_types::{Epoch, Index, MAX_CLOCK_SKEW};
+use warren_types::{Epoch, Index, MAX_CLOCK_SKEW, WallTime};
 
 use crate::Settings;
-use crate::settings::millis;
 
 /// The uploaded bytes after which a checkpoint is due, which bounds the replay of a restore.
 const CHECKPOINT_BYTES: u64 = 1 << 30;
+/// The due time of work that must not wait.
+pub(crate) const IMMEDIATELY: WallTime = WallTime::EPOCH;
+/// The restorable time of a queue that is not known to be restorable.
+const UNKNOWN: WallTime = WallTime::EPOCH;
 
 /// Everything that was confirmed at `time` precedes the entry `end`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Goal {
-    pub(crate) time: u64,
+    pub(crate) time: WallTime,
     pub(crate) end: Index,
 }
 
@@ -34,7 +39,7 @@ pub(crate) struct Leadership {
     /// The oldest goal that was not reached yet, and the newest one. The former is reached even under overload.
     pub(crate) goals: [Option<Goal>; 2],
     /// When objects may have expired.
-    pub(crate) sweep_at: Option<u64>,
+    pub(crate) sweep_at: Option<WallTime>,
 }
 
 impl Leadership {
@@ -64,12 +69,24 @@ impl Leadership {
 
 /// When the next periodic checkpoint is due. Checkpoints continue after archiving was turned off, until they show that
 /// the whole archive can expire.
-pub(crate) fn checkpoint_due(progress: &ArchiveProgress, now: u64, settings: &Settings) -> Option<u64> {
+pub(crate) fn checkpoint_due(progress: &ArchiveProgress, now: WallTime, settings: &Settings) -> Option<WallTime> {
     let archive = progress.archive.as_ref()?;
     let last = archive.checkpoint.filter(|last| archive.changed > last.at.index)?;
-    let is_useful = archive.end >= if progress.is_archiving { last.at.index } else { last.needed };
+    let required_end = if progress.is_archiving { last.at.index } else { last.needed };
+    if archive.end < required_end {
+        return None;
+    }
+    let taken_at = checkpoint_time(&last);
     // A time in the future is the result of a clock error.
-    is_useful.then(|| if last.time > now + MAX_CLOCK_SKEW { 0 } else { last.time + settings.period() })
+    if taken_at > now.plus(Duration::from_millis(MAX_CLOCK_SKEW)) {
+        return Some(IMMEDIATELY);
+    }
+    Some(taken_at.plus(settings.period()))
+}
+
+/// When a checkpoint was taken.
+pub(crate) fn checkpoint_time(checkpoint: &ArchivedCheckpoint) -> WallTime {
+    WallTime::from_millis(checkpoint.time)
 }
 
 /// Whether an upload is due because of its size.
@@ -89,9 +106,9 @@ pub(crate) struct Tracker {
     /// The size of the entries that await an upload; `None` if archiving is off.
     pub(crate) unarchived_bytes: Option<u64>,
     /// The time up to which the queue is restorable; `None` if the archive lacks nothing.
-    pub(crate) current_at: Option<u64>,
+    pub(crate) current_at: Option<WallTime>,
     /// When an upload job is due.
-    pub(crate) due: Option<u64>,
+    pub(crate) due: Option<WallTime>,
     /// Whether the bucket has a checkpoint, and all entries from those that it needs to the archive's end.
     has_base: bool,
 }
@@ -112,35 +129,42 @@ impl Tracker {
     }
 
     /// Applies the queue's latest progress. The previous progress was still accurate at `polled_at`.
-    pub(crate) fn observe(&mut self, progress: &ArchiveProgress, polled_at: u64, now: u64, settings: &Settings) {
+    pub(crate) fn observe(
+        &mut self,
+        progress: &ArchiveProgress,
+        polled_at: WallTime,
+        now: WallTime,
+        settings: &Settings,
+    ) {
+        let restorable_until = self.restorable_until(progress, polled_at);
         // A time in the future comes from another clock, and proves nothing about the present.
-        self.current_at = self.restorable_until(progress, polled_at).map(|time| if time > now { 0 } else { time });
-        let bytes = self.current_at.map_or(0, |_| progress.unarchived_bytes);
+        self.current_at = restorable_until.map(|time| if time > now { UNKNOWN } else { time });
+        let bytes = if self.current_at.is_some() { progress.unarchived_bytes } else { 0 };
         self.unarchived_bytes = progress.is_archiving.then_some(bytes);
         self.due = None;
         if !progress.may_archive {
             return;
         }
-        let size_due = (fills_object(progress, settings) || progress.can_offload).then_some(0);
+        let size_due = (fills_object(progress, settings) || progress.can_offload).then_some(IMMEDIATELY);
         let times = [size_due, self.flush_due(settings), checkpoint_due(progress, now, settings)];
         self.due = times.into_iter().flatten().min();
         // The log shows whether anything is left to delete, so an idle queue needs no listing after a failover.
         if let Some(archive) = &progress.archive
             && let Some(last) = archive.checkpoint.filter(|last| archive.swept < expires_through(last, archive))
         {
-            self.leadership.sweep_at.get_or_insert(last.time.saturating_add(settings.retention()));
+            self.leadership.sweep_at.get_or_insert(checkpoint_time(&last).plus(settings.retention()));
         }
     }
 
     /// When entries must be uploaded even if they do not fill an object.
-    pub(crate) fn flush_due(&self, settings: &Settings) -> Option<u64> {
-        self.current_at.map(|time| if self.has_base { time.saturating_add(millis(settings.interval)) } else { 0 })
+    pub(crate) fn flush_due(&self, settings: &Settings) -> Option<WallTime> {
+        self.current_at.map(|time| if self.has_base { time.plus(settings.interval) } else { IMMEDIATELY })
     }
 
-    fn restorable_until(&mut self, progress: &ArchiveProgress, polled_at: u64) -> Option<u64> {
+    fn restorable_until(&mut self, progress: &ArchiveProgress, polled_at: WallTime) -> Option<WallTime> {
         self.leadership.is_end_checked |= progress.may_archive && progress.archive.is_none();
         if progress.is_archiving && !self.leadership.is_end_checked {
-            return Some(0);
+            return Some(UNKNOWN);
         }
         let end = progress.archive.as_ref().map_or(Index(0), |archive| archive.end);
         let checkpoint = self.leadership.viable_checkpoint(progress).filter(|_| progress.is_archiving);
@@ -151,10 +175,12 @@ impl Tracker {
             self.leadership.goals = [None; 2];
             return None;
         }
-        let mut time = self.unarchived_bytes.map_or(0, |_| self.current_at.unwrap_or(polled_at));
+        let was_archiving = self.unarchived_bytes.is_some();
+        let mut time = if was_archiving { self.current_at.unwrap_or(polled_at) } else { UNKNOWN };
         for goal in &mut self.leadership.goals {
-            let reached = goal.take_if(|goal| self.has_base && goal.end <= end.next());
-            time = time.max(reached.map_or(0, |goal| goal.time));
+            if let Some(reached) = goal.take_if(|goal| self.has_base && goal.end <= end.next()) {
+                time = time.max(reached.time);
+            }
         }
         Some(time)
     }
@@ -163,7 +189,7 @@ impl Tracker {
     pub(crate) fn reset_times(&mut self) {
         self.leadership.goals = [None; 2];
         for time in [&mut self.current_at, &mut self.due, &mut self.leadership.sweep_at].into_iter().flatten() {
-            *time = 0;
+            *time = WallTime::EPOCH;
         }
     }
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
-use warren_bucket::{Object, ObjectBuilder};
+use warren_bucket::{BucketError, Object, ObjectBuilder};
 use warren_replication::archive::Change;
 use warren_replication::record;
 use warren_shard::message_index::IndexBuilder;
@@ -13,13 +13,22 @@ use warren_types::Index;
 
 use crate::host::Host;
 use crate::job::{Failure, Job};
-use crate::tracker::{Goal, checkpoint_due, fills_object};
+use crate::tracker::{Goal, IMMEDIATELY, checkpoint_due, checkpoint_time, fills_object};
 
 /// After this many objects, a queue waits behind the others that are due.
 const MAX_OBJECTS: usize = 8;
 const READ_BYTES: u64 = 1 << 20;
 /// The memory that an object gets beyond twice its estimated size.
 const SPARE_BYTES: u64 = 512 << 10;
+
+/// An object that is being written.
+struct StartedUpload {
+    task: AbortOnDropHandle<Result<(), BucketError>>,
+    /// The object's last entry.
+    last: Index,
+    /// The change that records the object in the log.
+    change: Change,
+}
 
 impl<H: Host> Job<H> {
     /// Does the work that is due. Unless `flush` is set, entries that do not fill an object may be left for later.
@@ -43,9 +52,9 @@ impl<H: Host> Job<H> {
             progress = self.progress().await?;
         }
         if uploads_entries {
-            self.leadership
-                .viable_checkpoint(&progress)
-                .ok_or(Failure::Unreadable(progress.unarchived.start.before()))?;
+            if self.leadership.viable_checkpoint(&progress).is_none() {
+                return Err(Failure::Unreadable(progress.unarchived.start.before()));
+            }
             let [oldest, newest] = self.leadership.goals;
             let goal = Goal { time: now, end: progress.unarchived.end };
             self.leadership.goals = [oldest.or(newest), Some(goal)];
@@ -84,7 +93,11 @@ impl<H: Host> Job<H> {
         if let Some(archive) = &before.archive {
             // Only a listing shows when the checkpoints of earlier writers expire.
             let is_inherited = leadership.checkpointed_bytes.is_none() && !archive.runs.is_empty();
-            let due = if is_inherited { 0 } else { checkpoint.time.saturating_add(context.settings.retention()) };
+            let due = if is_inherited {
+                IMMEDIATELY
+            } else {
+                checkpoint_time(&checkpoint).plus(context.settings.retention())
+            };
             leadership.sweep_at = Some(leadership.sweep_at.map_or(due, |earlier| earlier.min(due)));
         }
         leadership.checkpointed_bytes = Some(before.archive.as_ref().map_or(0, |archive| archive.uploaded_bytes));
@@ -120,13 +133,13 @@ impl<H: Host> Job<H> {
                     let _memory = memory;
                     bucket.put_entries(object).await
                 }));
-                slot.send((AbortOnDropHandle::new(upload), last, change));
+                slot.send(StartedUpload { task: AbortOnDropHandle::new(upload), last, change });
             }
             Ok::<_, Failure>(())
         };
         let commit = async {
-            while let Some((upload, last, change)) = uploads.recv().await {
-                upload.await.map_err(|_| Failure::Interrupted)??;
+            while let Some(StartedUpload { task, last, change }) = uploads.recv().await {
+                task.await.map_err(|_| Failure::Interrupted)??;
                 self.commit(change, |archive| archive.end >= last).await?;
             }
             Ok(())
@@ -151,7 +164,11 @@ impl<H: Host> Job<H> {
                         break;
                     }
                     // The entries are worth uploading even without an index.
-                    index.take_if(|index| index.push(&entry).is_err());
+                    if let Some(index_builder) = &mut index
+                        && index_builder.push(&entry).is_err()
+                    {
+                        index = None;
+                    }
                 }
                 (builder, index)
             });

@@ -10,10 +10,9 @@ use rand::{Rng, SeedableRng};
 use tokio_util::task::AbortOnDropHandle;
 use warren_bucket::{Bucket, CheckpointKey, EntriesKey, keys};
 use warren_replication::archive::{Archive, ArchivedCheckpoint, Run, WriterId};
-use warren_types::{Epoch, Index, Position, QueueId};
+use warren_types::{Epoch, Index, Position, QueueId, WallTime};
 
 use crate::host::Host;
-use crate::settings::millis;
 use crate::{Archiver, Horizon, PartialWindow, Settings, shared_bucket, sweep};
 use node::{FakeNode, Log};
 
@@ -29,7 +28,7 @@ const SETTINGS: Settings = Settings {
 const SETTLED: u64 = 120;
 
 fn no_horizon() -> Horizon {
-    Horizon { since: u64::MAX, ..Horizon::default() }
+    Horizon { since: WallTime::MAX, ..Horizon::default() }
 }
 
 struct World {
@@ -64,7 +63,7 @@ impl World {
     }
 
     /// Asserts that all recorded entries exist, and that the queue can be restored to each of these times.
-    async fn assert_restorable(&self, queue: QueueId, times: &[u64]) {
+    async fn assert_restorable(&self, queue: QueueId, times: &[WallTime]) {
         let (objects, checkpoints) = self.objects(queue).await;
         let log = self.node.state.lock().logs[&queue].clone();
         let archive = log.archive.unwrap_or_default();
@@ -76,15 +75,19 @@ impl World {
         }
         for time in times {
             let Some(&(_, last)) = log.changes.iter().rfind(|change| change.0 < *time) else { continue };
-            let is_usable =
-                |it: ArchivedCheckpoint| it.time <= *time && archive.covers(it.needed..last.max(it.at.index).next());
-            assert!(checkpoints.iter().any(|key| is_usable(key.checkpoint)), "{time}: {archive:?} {checkpoints:?}");
+            let is_usable = |it: ArchivedCheckpoint| {
+                it.time <= time.as_millis() && archive.covers(it.needed..last.max(it.at.index).next())
+            };
+            assert!(checkpoints.iter().any(|key| is_usable(key.checkpoint)), "{time:?}: {archive:?} {checkpoints:?}");
         }
     }
 
     fn assert_current(&self) {
         let status = self.archiver.status();
-        assert!(status.current_at + 1000 > self.node.now() && status.unarchived_bytes == 0, "{status:?}");
+        assert!(
+            status.current_at.plus(Duration::from_secs(1)) > self.node.now() && status.unarchived_bytes == 0,
+            "{status:?}"
+        );
         assert_eq!(status.error, None);
     }
 }
@@ -114,7 +117,7 @@ async fn the_window_stays_restorable_under_faults_and_leftovers_are_deleted() {
             tokio::time::sleep(Duration::from_millis(random.random_range(1..2000))).await;
             node.state.lock().fault_rate = 0.0;
             points.push(world.archiver.status().current_at);
-            points.retain(|time| time + millis(SETTINGS.restore_window) >= node.now());
+            points.retain(|time| time.plus(SETTINGS.restore_window) >= node.now());
             world.assert_restorable(queues[step % 2], &points).await;
         }
         let counters = world.bucket.counters();
@@ -150,7 +153,7 @@ async fn a_busy_queue_is_uploaded_once_per_interval() {
     for second in 0..40 {
         world.node.change(QUEUE, Log::publish);
         pass(1).await;
-        assert!(second < 2 || world.archiver.status().current_at + 2500 > world.node.now());
+        assert!(second < 2 || world.archiver.status().current_at.plus(Duration::from_millis(2500)) > world.node.now());
     }
     let (objects, checkpoints) = world.objects(QUEUE).await;
     assert!(objects.len() <= 20 + checkpoints.len() && (7..=8).contains(&checkpoints.len()), "{objects:?}");
@@ -164,7 +167,10 @@ async fn an_outage_is_reported_and_its_requests_are_limited() {
     (0..500).for_each(|id| world.node.change(QueueId(id), Log::publish));
     pass(10).await;
     let status = world.archiver.status();
-    assert!(status.error.is_some() && status.current_at == 0 && status.counters.errors < 400, "{status:?}");
+    assert!(
+        status.error.is_some() && status.current_at == WallTime::EPOCH && status.counters.errors < 400,
+        "{status:?}"
+    );
     world.node.state.lock().fault_rate = 0.0;
     pass(4).await;
     world.assert_current();
@@ -251,7 +257,7 @@ async fn a_stalled_queue_keeps_only_its_own_objects() {
     world.node.change(stalled, Log::publish);
     pass(10).await;
     let since = world.node.now();
-    let partial = PartialWindow::new(u64::MAX, vec![stalled]);
+    let partial = PartialWindow::new(WallTime::MAX, vec![stalled]);
     world.archiver.allow_deletion(Duration::from_secs(86_400), Horizon { since, partial, steady_time: since });
     world.node.change(QUEUE, Log::purge);
     world.node.change(stalled, Log::purge);
@@ -268,11 +274,11 @@ async fn the_entries_that_another_branch_needs_stay_for_the_window() {
     world.node.change(QUEUE, Log::purge);
     pass(30).await;
     let at = Position { epoch: Epoch(9), index: Index(2) };
-    let branch = ArchivedCheckpoint { at, time: world.node.now(), needed: Index(1) };
+    let branch = ArchivedCheckpoint { at, time: world.node.now().as_millis(), needed: Index(1) };
     let writer = WriterId { cluster: CLUSTER, nonce: 9 };
     world.bucket.put_checkpoint(QUEUE, writer, branch, "state".into()).await.unwrap();
     let has_first_entry = async || world.objects(QUEUE).await.0.iter().any(|key| key.first == Index(1));
-    pass(SETTINGS.retention() / 1000 - 1).await;
+    pass(SETTINGS.retention().as_secs() - 1).await;
     assert!(has_first_entry().await);
     pass(SETTLED).await;
     assert!(!has_first_entry().await);
@@ -291,7 +297,7 @@ async fn a_deleted_queue_stays_for_the_window_and_foreign_objects_stay_forever()
     let before = world.objects(QUEUE).await;
     world.node.state.lock().logs.clear();
     world.node.state.lock().changed.extend(queues);
-    pass(SETTINGS.retention() / 1000 - 1).await;
+    pass(SETTINGS.retention().as_secs() - 1).await;
     assert_eq!(world.objects(QUEUE).await, before);
     pass(SETTLED).await;
     let left = world.bucket.list("").await.unwrap().into_iter().map(|object| object.key);
@@ -339,7 +345,7 @@ async fn idle_and_busy_queues_are_uploaded_again_to_an_empty_or_outdated_bucket(
         let world = World::with_bucket(node.clone(), bucket);
         for _ in 0..2000 {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            if world.archiver.status().current_at > 0 {
+            if world.archiver.status().current_at > WallTime::EPOCH {
                 break;
             }
         }
@@ -361,7 +367,7 @@ async fn an_archived_queue_without_a_bucket_is_an_error() {
     node.change(QUEUE, Log::publish);
     pass(2).await;
     let status = archiver.status();
-    assert!(status.error.unwrap().ends_with("archive.url is not set") && status.current_at == 0);
+    assert!(status.error.unwrap().ends_with("archive.url is not set") && status.current_at == WallTime::EPOCH);
 }
 
 #[test]
@@ -379,7 +385,10 @@ fn an_anchor_is_old_and_of_this_log() {
     archive.runs = vec![run(1, 1, 10), run(2, 11, 20)];
     archive.end = Index(20);
     archive.checkpoint = Some(unreached.checkpoint);
-    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 14), [inherited]);
-    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, 30), [own, inherited]);
-    assert_eq!(sweep::anchors(&listed, &archive, writer(2), false, 30), [unreached, own, inherited]);
+    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, WallTime::from_millis(14)), [inherited]);
+    assert_eq!(sweep::anchors(&listed, &archive, writer(2), true, WallTime::from_millis(30)), [own, inherited]);
+    assert_eq!(
+        sweep::anchors(&listed, &archive, writer(2), false, WallTime::from_millis(30)),
+        [unreached, own, inherited]
+    );
 }

@@ -13,10 +13,9 @@ use warren_replication::archive::{Archive, ArchivedCheckpoint, Change, Run};
 use warren_replication::record::{self, Edit, Entry, Layout, Record};
 use warren_shard::message_index::IndexBuilder;
 use warren_shard::step::ArchiveProgress;
-use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};
+use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session, WallTime};
 
-use crate::host::{ClusterNode, Host};
-use crate::settings::millis;
+use crate::host::{ClusterNode, Host, Topology};
 
 #[derive(Clone, Default)]
 pub(super) struct Log {
@@ -27,7 +26,7 @@ pub(super) struct Log {
     pub(super) base: Index,
     pub(super) entries: Vec<Bytes>,
     /// The time and index of each entry that a restore needs.
-    pub(super) changes: Vec<(u64, Index)>,
+    pub(super) changes: Vec<(WallTime, Index)>,
     pub(super) first_live: Option<Index>,
     pub(super) archive: Option<Archive>,
 }
@@ -37,20 +36,20 @@ impl Log {
         Index(self.entries.len() as u64)
     }
 
-    fn append(&mut self, now: u64) -> Index {
+    fn append(&mut self, now: WallTime) -> Index {
         let position = Position { epoch: self.epoch, index: self.last().next() };
-        self.entries.push(Entry::encode(Layout::Block, position, Offset(0), now, &[], &[]));
+        self.entries.push(Entry::encode(Layout::Block, position, Offset(0), now.as_millis(), &[], &[]));
         position.index
     }
 
-    pub(super) fn publish(&mut self, now: u64) {
+    pub(super) fn publish(&mut self, now: WallTime) {
         let index = self.append(now);
         self.changes.push((now, index));
         self.first_live.get_or_insert(index);
         self.archive.iter_mut().for_each(|archive| archive.changed = index);
     }
 
-    pub(super) fn purge(&mut self, now: u64) {
+    pub(super) fn purge(&mut self, now: WallTime) {
         self.publish(now);
         self.first_live = None;
         if self.is_off {
@@ -59,17 +58,18 @@ impl Log {
     }
 
     /// Turns archiving off, publishes a record that key compaction then removes, and turns archiving on again.
-    pub(super) fn compact_during_pause(&mut self, now: u64) {
+    pub(super) fn compact_during_pause(&mut self, now: WallTime) {
         self.pauses += 1;
         self.publish(now);
         let position = Position { epoch: self.epoch, index: self.last() };
         let process = Process { node: NodeId(1), incarnation: Incarnation(1), boot: Boot(1) };
         let publish = Record::Publish { session: Session::new(process, 1, 1, 0), floor: 1, runs: vec![(1, 1)] };
-        let entry = Entry::encode(Layout::Block, position, Offset(0), now, &[publish], &[Message::default()]);
+        let entry =
+            Entry::encode(Layout::Block, position, Offset(0), now.as_millis(), &[publish], &[Message::default()]);
         *self.entries.last_mut().unwrap() = record::edit(&entry, |_, _| Edit::Remove).unwrap().unwrap();
     }
 
-    pub(super) fn fail_over(&mut self, now: u64) {
+    pub(super) fn fail_over(&mut self, now: WallTime) {
         self.epoch = self.epoch.next();
         self.append(now);
     }
@@ -91,7 +91,7 @@ impl Log {
         }
     }
 
-    fn apply(&mut self, change: &Change, now: u64) {
+    fn apply(&mut self, change: &Change, now: WallTime) {
         let start = self.progress().unarchived.start;
         let note = self.append(now);
         let archive = self.archive.get_or_insert_default();
@@ -147,9 +147,16 @@ pub(super) struct FakeNode {
 
 impl FakeNode {
     pub(super) fn new(seed: u64) -> Self {
-        let (logs, changed, next_queue) = Default::default();
         let random = StdRng::seed_from_u64(seed);
-        let state = State { logs, changed, next_queue, nodes: 1, has_lease: true, fault_rate: 0.0, random };
+        let state = State {
+            logs: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            next_queue: QueueId::default(),
+            nodes: 1,
+            has_lease: true,
+            fault_rate: 0.0,
+            random,
+        };
         Self { state: Arc::new(Mutex::new(state)), started: Instant::now() }
     }
 
@@ -159,7 +166,7 @@ impl FakeNode {
     }
 
     /// Changes a queue, which is declared if necessary.
-    pub(super) fn change(&self, queue: QueueId, change: impl FnOnce(&mut Log, u64)) {
+    pub(super) fn change(&self, queue: QueueId, change: impl FnOnce(&mut Log, WallTime)) {
         let mut state = self.state.lock();
         state.next_queue = state.next_queue.max(queue.base().next());
         state.changed.insert(queue);
@@ -193,7 +200,7 @@ impl Host for FakeNode {
         self.led(queue, epoch, |log| {
             let at = record::position(log.entries.last().unwrap()).unwrap();
             let needed = log.first_live.unwrap_or(at.index.next());
-            (ArchivedCheckpoint { at, time: self.now(), needed }, "state".into())
+            (ArchivedCheckpoint { at, time: self.now().as_millis(), needed }, "state".into())
         })
     }
 
@@ -203,8 +210,8 @@ impl Host for FakeNode {
         }
     }
 
-    fn now(&self) -> u64 {
-        1_700_000_000_000 + millis(self.started.elapsed())
+    fn now(&self) -> WallTime {
+        WallTime::from_millis(1_700_000_000_000).plus(self.started.elapsed())
     }
 
     fn has_lease(&self) -> bool {
@@ -233,9 +240,9 @@ impl Host for FakeNode {
         self.has_lease()
     }
 
-    fn topology(&self) -> (QueueId, usize) {
+    fn topology(&self) -> Topology {
         let state = self.state.lock();
-        (state.next_queue, state.logs.len())
+        Topology { next_queue: state.next_queue, queues: state.logs.len() }
     }
 
     fn was_deleted(&self, queue: QueueId) -> bool {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use warren_bucket::{Bucket, BucketError};
-use warren_types::{Epoch, Index};
+use warren_types::{Epoch, Index, WallTime};
 
 use super::contents::QueueRequest;
 use super::heads::Head;
@@ -19,16 +19,36 @@ use super::{ArchiveError, rfc3339};
 pub(super) struct Branches {
     /// The heads that no later head continues, newest first.
     abandoned: Vec<Head>,
-    /// The time up to which the leader of each epoch has archived its log, in milliseconds since 1970. If it has
+    /// The time up to which the leader of each epoch has archived its log. If it has
     /// rewound its archive, this is the time of its oldest head.
-    points: BTreeMap<u64, u64>,
-    /// The ends of the earlier heads that the newest one continues, and that were complete at the time, each with its point.
-    ends: Vec<(Index, u64)>,
+    points: BTreeMap<u64, WallTime>,
+    /// The ends of the earlier heads that the newest one continues, and that were complete at the time.
+    ends: Vec<CompleteEnd>,
+}
+
+/// The last entry of a head, and the time up to which that head is complete. A request states it as a pair.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(from = "(Index, WallTime)", into = "(Index, WallTime)")]
+struct CompleteEnd {
+    end: Index,
+    point: WallTime,
+}
+
+impl From<(Index, WallTime)> for CompleteEnd {
+    fn from((end, point): (Index, WallTime)) -> Self {
+        Self { end, point }
+    }
+}
+
+impl From<CompleteEnd> for (Index, WallTime) {
+    fn from(CompleteEnd { end, point }: CompleteEnd) -> Self {
+        (end, point)
+    }
 }
 
 impl Branches {
     /// `heads` are sorted newest first.
-    pub(super) fn at(time: u64, heads: &[Head]) -> Self {
+    pub(super) fn at(time: WallTime, heads: &[Head]) -> Self {
         let points = heads.iter().filter_map(|head| Some((head.epoch.0, head.lacks_after?))).collect();
         let mut abandoned = Vec::new();
         for (successor, head) in heads.iter().zip(heads.iter().skip(1)) {
@@ -40,28 +60,31 @@ impl Branches {
             }
         }
         let continued = heads.iter().skip(1).filter(|head| heads[0].continues(head));
-        let ends = continued.filter_map(|head| Some((head.end, head.lacks_after.filter(|point| *point >= time)?)));
+        let ends = continued.filter_map(|head| {
+            let point = head.lacks_after.filter(|point| *point >= time)?;
+            Some(CompleteEnd { end: head.end, point })
+        });
         Self { abandoned, points, ends: ends.collect() }
     }
 
     /// The time up to which the newest head's entries up to `last` are known to be complete.
-    fn point_through(&self, last: Index) -> u64 {
-        self.ends.iter().filter(|(end, _)| *end <= last).map(|(_, point)| *point).max().unwrap_or(0)
+    fn point_through(&self, last: Index) -> WallTime {
+        self.ends.iter().filter(|it| it.end <= last).map(|it| it.point).max().unwrap_or(WallTime::EPOCH)
     }
 
     /// The latest point of the epochs before `end`, or of all epochs, for a replay of this head.
-    fn point(&self, head: &Head, end: Option<Epoch>) -> u64 {
+    fn point(&self, head: &Head, end: Option<Epoch>) -> WallTime {
         let end = end.map_or(u64::MAX, |end| end.0);
         let own = head.lacks_after.filter(|_| head.epoch.0 < end);
-        self.points.range(..end).map(|(_, point)| *point).chain(own).max().unwrap_or(0)
+        self.points.range(..end).map(|(_, point)| *point).chain(own).max().unwrap_or(WallTime::EPOCH)
     }
 }
 
 /// A period up to the requested time whose changes may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Gap {
-    /// Its start in milliseconds since 1970; 0 if that is unknown.
-    pub(super) from: u64,
+    /// Its start; [`WallTime::EPOCH`] if that is unknown.
+    pub(super) from: WallTime,
     pub(super) cause: Cause,
 }
 
@@ -119,14 +142,14 @@ pub(super) async fn restore(bucket: &Bucket, request: &QueueRequest) -> Result<(
 /// `past` is the replay of `head`, and `fork` is the first epoch that does not continue the replayed log.
 fn find_gap(request: &QueueRequest, head: &Head, past: &Past, fork: Option<Epoch>) -> Option<Gap> {
     let after =
-        |point: u64, cause| Some(Gap { from: point.max(past.time), cause }).filter(|gap| gap.from < request.time);
+        |point: WallTime, cause| Some(Gap { from: point.max(past.time), cause }).filter(|gap| gap.from < request.time);
     let in_log = match past.ending {
         Ending::LaterEntry | Ending::Failover => None,
-        Ending::UncertainTime => after(0, Cause::Clock),
+        Ending::UncertainTime => after(WallTime::EPOCH, Cause::Clock),
         Ending::Hole if request.head.as_ref() == Some(head) => {
             after(request.branches.point_through(past.position().index), Cause::NotUploaded)
         }
-        Ending::Hole => after(0, Cause::NotUploaded),
+        Ending::Hole => after(WallTime::EPOCH, Cause::NotUploaded),
         Ending::Head if fork.is_none() => {
             after(request.branches.point(head, None).max(request.complete_at), Cause::NotUploaded)
         }

@@ -11,7 +11,7 @@ use warren_convert::CODEC;
 use warren_http_client::model::{ArchiveContents, ArchivePart};
 use warren_replication::archive::Run;
 use warren_replication::record;
-use warren_types::{Index, QueueId};
+use warren_types::{Index, QueueId, WallTime};
 
 use super::branches::{self, Branches};
 use super::heads::Head;
@@ -32,18 +32,18 @@ pub struct QueueRequest {
     pub(super) kind: Kind,
     /// The newest head; `None` if it is lost or not written yet.
     pub(super) head: Option<Head>,
-    /// The time to restore, in milliseconds since 1970.
-    pub(super) time: u64,
+    /// The time to restore.
+    pub(super) time: WallTime,
     /// The head includes everything that was confirmed at this time.
-    pub(super) complete_at: u64,
+    pub(super) complete_at: WallTime,
     #[serde(default)]
     pub(super) branches: Branches,
     #[serde(default)]
     pub(super) clock: ClockErrors,
     /// Set if a rollback of the cluster has undone the period from this time up to `time`.
-    pub(super) rolled_back_from: Option<u64>,
+    pub(super) rolled_back_from: Option<WallTime>,
     /// Set if `time` is restorable only for stalled queues: the start of this queue's restore window.
-    pub(super) expired_until: Option<u64>,
+    pub(super) expired_until: Option<WallTime>,
 }
 
 /// The request for some messages of a queue, as its contents state it.
@@ -55,7 +55,7 @@ pub struct PartRequest {
     last: Index,
     /// Ascending inclusive ranges of offsets.
     numbers: Vec<(u64, u64)>,
-    /// In a delay queue, the due times by offset.
+    /// In a delay queue, the due times by offset, in milliseconds since 1970 as backup records have them.
     due: BTreeMap<u64, u64>,
 }
 
@@ -67,7 +67,9 @@ impl PartRequest {
             Some((_, last)) if *last + 1 == offsets.start => *last = offsets.end - 1,
             _ => self.numbers.push((offsets.start, offsets.end - 1)),
         }
-        self.due.extend((kind == Kind::Delayed).then_some((offsets.start, saved.time)));
+        if kind == Kind::Delayed {
+            self.due.insert(offsets.start, saved.time);
+        }
     }
 
     fn finish(mut self, runs: &[Run]) -> ArchivePart {
@@ -109,8 +111,13 @@ impl Backups {
         {
             // No part spans a lost object.
             let is_over = bytes >= PART_BYTES || index != previous.next();
-            parts.extend(part.take_if(|_| is_over).map(|part| part.finish(&past.runs)));
-            bytes = entry.len() + if part.is_some() { bytes } else { 0 };
+            if is_over && let Some(finished) = part.take() {
+                parts.push(finished.finish(&past.runs));
+            }
+            if part.is_none() {
+                bytes = 0;
+            }
+            bytes += entry.len();
             previous = index;
             // Bodies that were dropped while archiving was off count as missing.
             extraction.messages(entry, false, |saved| {
@@ -124,7 +131,7 @@ impl Backups {
         Ok(ArchiveContents {
             parts,
             note,
-            ends_at: gap.map(|gap| gap.from),
+            ends_at: gap.map(|gap| gap.from.as_millis()),
             end_reason: gap.map(|gap| gap.cause.to_string()),
             has_earlier_positions: past.has_earlier_positions,
             damage,
@@ -153,6 +160,9 @@ impl Backups {
                 Record::Message(Saved { offset, time, message }).encode(&mut records);
             }
         }
-        entries.damage.map_or(Ok(records.freeze()), |damage| Err(ArchiveError::NotRestorable(damage)))
+        match entries.damage {
+            Some(damage) => Err(ArchiveError::NotRestorable(damage)),
+            None => Ok(records.freeze()),
+        }
     }
 }

@@ -5,37 +5,45 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tracing::warn;
 use warren_bucket::{Bucket, BucketError};
 use warren_catalog::State;
 use warren_http_client::model::StalledQueue;
 use warren_membership::clock;
 use warren_service::globals;
-use warren_types::{Clock, Epoch, Moment, Process, QueueId, is_ahead};
+use warren_types::{Clock, Epoch, Moment, Process, QueueId, WallTime};
 
 use super::heads::{self, REWRITE_PERIOD};
 use super::manifest::{self, Manifest, ManifestRef};
 use super::marker::{self, Author, Marker, QueuePoint};
 use super::points::{Coverage, RestorePoints, Verdict};
+use super::saved_window::Window;
 use super::timeline::Jump;
-use super::{CLOCK_MARGIN, document, rfc3339, unless_lost};
-use crate::save::millis;
+use super::{
+    CLOCK_MARGIN, MILLISECOND, cluster_time, distance, document, is_ahead, rfc3339, unless_lost, whole_millis,
+};
 
-/// The longest time between two sweeps, in milliseconds.
-const SWEEP_PERIOD: u64 = 3_600_000;
+/// The longest time between two sweeps.
+const SWEEP_PERIOD: Duration = Duration::from_secs(3_600);
 /// A queue is stalled if its point is older than this many intervals, plus the time for a failover.
 const STALLED_INTERVALS: u32 = 3;
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
 /// The number of stalled queues whose names are gossiped.
 const MAX_NAMED_QUEUES: usize = 10;
 
-type Leadership = (Epoch, Option<Process>);
+/// A queue's current epoch and its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Leadership {
+    pub(super) epoch: Epoch,
+    pub(super) leader: Option<Process>,
+}
 
 /// The archived queues with their leaders.
 pub(super) fn leaders(catalog: &State) -> impl Iterator<Item = (QueueId, Leadership)> {
     let queues = catalog.policies().archives().then(|| catalog.queues()).into_iter().flatten();
     let archived = queues.filter(|(id, _)| catalog.archiving(*id).is_some());
-    archived.map(|(id, queue)| (id, (queue.assignment.epoch, queue.assignment.leader)))
+    archived.map(|(id, queue)| (id, Leadership { epoch: queue.assignment.epoch, leader: queue.assignment.leader }))
 }
 
 /// The leaders of all archived queues, from one index of the catalog on.
@@ -48,21 +56,63 @@ struct Placement {
 
 impl Placement {
     fn new(applied: u64, queues: BTreeMap<QueueId, Leadership>) -> Self {
-        Self { applied, last_queues: queues.iter().map(|(id, (_, leader))| (*leader, *id)).collect(), queues }
+        Self { applied, last_queues: queues.iter().map(|(id, leadership)| (leadership.leader, *id)).collect(), queues }
     }
 
     /// The time up to which all of these queues are restorable, or else a queue that no report covers. It holds only if
     /// no queue has moved before the reports were made.
-    fn current_at(&self, reports: &BTreeMap<Process, Coverage>) -> Result<u64, QueueId> {
-        self.last_queues.iter().try_fold(u64::MAX, |time, (leader, last)| {
+    fn current_at(&self, reports: &BTreeMap<Process, Coverage>) -> Result<WallTime, QueueId> {
+        let mut time = WallTime::MAX;
+        for (leader, &last_queue) in &self.last_queues {
             let report = leader.and_then(|leader| reports.get(&leader));
-            let report = report.filter(|report| report.applied >= self.applied).ok_or(*last)?;
-            report.first_uncovered.filter(|queue| queue <= last).map_or(Ok(time.min(report.current_at)), Err)
-        })
+            let Some(report) = report.filter(|report| report.applied >= self.applied) else { return Err(last_queue) };
+            if let Some(uncovered) = report.first_uncovered
+                && uncovered <= last_queue
+            {
+                return Err(uncovered);
+            }
+            time = time.min(report.current_at);
+        }
+        Ok(time)
     }
 
     fn has_moved(&self, later: &Self) -> bool {
         self.queues.iter().any(|(id, leadership)| later.queues.get(id).is_some_and(|later| later != leadership))
+    }
+}
+
+/// A placement with the time at which it was current.
+struct DatedPlacement {
+    time: WallTime,
+    placement: Arc<Placement>,
+}
+
+impl DatedPlacement {
+    /// The restorable point that the reports prove, or else a queue that no report covers.
+    fn point(&self, reports: &BTreeMap<Process, Coverage>) -> Result<WallTime, QueueId> {
+        Ok(self.placement.current_at(reports)?.min(self.time))
+    }
+}
+
+/// The result of one read of the catalog.
+struct Export {
+    /// The export includes the catalog's entries up to this index.
+    applied: u64,
+    next_queue: QueueId,
+    placement: Placement,
+    /// `None` until a queue is archived.
+    manifest: Option<EncodedManifest>,
+}
+
+struct EncodedManifest {
+    digest: String,
+    bytes: Bytes,
+}
+
+impl EncodedManifest {
+    fn new(manifest: &Manifest) -> Self {
+        let bytes = document::encode(manifest);
+        Self { digest: document::digest(&bytes), bytes }
     }
 }
 
@@ -88,13 +138,13 @@ pub(super) struct Controller<'a> {
     /// The index of the catalog that the newest manifest and `placement` reflect.
     applied: Option<u64>,
     placement: Arc<Placement>,
-    /// An earlier placement with its time. Reports would never catch up with the newest one while clients keep
+    /// An earlier placement. Reports would never catch up with the newest one while clients keep
     /// declaring queues.
-    awaited: Option<(u64, Arc<Placement>)>,
+    awaited: Option<DatedPlacement>,
     /// The number of consecutive rounds in which a queue was not covered.
     stalled_rounds: u32,
     rounds: u64,
-    swept: u64,
+    swept: WallTime,
     /// When the other markers were first read.
     first_compared: Option<Instant>,
     /// When the process began to serve. Earlier jumps of its clock have stamped no entries.
@@ -107,7 +157,7 @@ pub(super) struct Controller<'a> {
 impl<'a> Controller<'a> {
     pub(super) fn new(node: &'a RestorePoints, bucket: &'a Bucket, term: u64, started: Moment) -> Self {
         let cluster = node.cluster.cluster_number();
-        let took_over = clock::wall() + CLOCK_MARGIN;
+        let took_over = cluster_time().plus(CLOCK_MARGIN);
         Self {
             node,
             bucket,
@@ -119,7 +169,7 @@ impl<'a> Controller<'a> {
             awaited: None,
             stalled_rounds: 0,
             rounds: 0,
-            swept: 0,
+            swept: WallTime::EPOCH,
             first_compared: None,
             started,
             clock_followed: None,
@@ -146,13 +196,13 @@ impl<'a> Controller<'a> {
         let listed = marker::list(self.bucket, self.marker.cluster).await?;
         // The catalog is read last, so it knows of every controller in the listing and every move before the reports.
         let (reading, jumps) = clock::jumps_since(self.clock_followed.unwrap_or(self.started));
-        let now = reading.wall;
+        let now = WallTime::from_millis(reading.wall);
         let mut reports = self.node.coverages().await;
         if !self.node.catch_up().await || self.node.leading_term() != Some(self.term()) {
             return Err(RoundError::NoMajority);
         }
         self.marker.history = self.node.membership.history();
-        self.marker.started = Some(now.saturating_sub(reading.now.micros_since(self.started) / 1_000));
+        self.marker.started = Some(now.minus(reading.now.since(self.started)));
         self.compare_markers(&listed, now).await?;
         self.follow_clock(reading, &jumps);
         self.check_manifest().await?;
@@ -169,24 +219,39 @@ impl<'a> Controller<'a> {
         self.update_references(&reports, now);
         self.advance_past_stalled(now).await?;
         self.bucket.put(&self.marker.key(), document::encode(&self.marker)).await?;
-        self.verdict.window = self.marker.point.map(|point| (self.marker.since, point));
+        self.verdict.window = self.marker.point.map(|point| Window { since: self.marker.since, point });
         self.verdict.latest = self.marker.latest();
         self.verdict.partial_window = self.marker.partial_window.clone();
-        self.verdict.steady_time = self.marker.steady_time.unwrap_or(0);
-        // The previous marker stays as a spare.
-        let own = listed.get(&self.marker.directory()).and_then(|keys| keys.split_last());
-        if let Some((_, older)) = own.filter(|(_, older)| !older.is_empty()) {
-            self.bucket.delete(older.to_vec()).await?;
-        }
-        if now.abs_diff(self.swept) >= millis(self.node.archiver.settings().restore_window).min(SWEEP_PERIOD) {
+        self.verdict.steady_time = self.marker.steady_time.unwrap_or(WallTime::EPOCH);
+        self.delete_own_markers(&listed).await?;
+        let sweep_period = whole_millis(self.node.archiver.settings().restore_window).min(SWEEP_PERIOD);
+        if distance(now, self.swept) >= sweep_period {
             self.sweep(listed).await?;
             self.swept = now;
         }
         Ok(())
     }
 
+    /// Deletes this controller's markers from a listing, except for the last one, which stays as a spare.
+    ///
+    /// A newer marker must have been written since the listing. No permission is needed, because no copy of the cluster
+    /// writes to this controller's directory.
+    async fn delete_own_markers(&self, listed: &BTreeMap<String, Vec<String>>) -> Result<(), BucketError> {
+        if let Some(keys) = listed.get(&self.marker.directory())
+            && let Some((_spare, older)) = keys.split_last()
+            && !older.is_empty()
+        {
+            self.bucket.delete(older.to_vec()).await?;
+        }
+        Ok(())
+    }
+
     /// Continues from the predecessor's marker, and permits deletion if all other markers are those of predecessors.
-    async fn compare_markers(&mut self, listed: &BTreeMap<String, Vec<String>>, now: u64) -> Result<(), BucketError> {
+    async fn compare_markers(
+        &mut self,
+        listed: &BTreeMap<String, Vec<String>>,
+        now: WallTime,
+    ) -> Result<(), BucketError> {
         self.others.retain(|directory, other| listed.get(directory).and_then(|keys| keys.last()) == Some(&other.key()));
         let own = self.marker.directory();
         let mut foreign = Vec::new();
@@ -196,10 +261,14 @@ impl<'a> Controller<'a> {
             }
             if !self.others.contains_key(directory) {
                 let other = unless_lost(marker::newest(self.bucket, keys).await, drop)?;
-                self.others.extend(other.map(|other| (directory.clone(), other)));
+                if let Some(other) = other {
+                    self.others.insert(directory.clone(), other);
+                }
             }
             // The cluster's time may have gone back. An original that still runs writes an even later marker.
-            if let Some(other) = self.others.get(directory).filter(|_| self.first_compared.is_none()) {
+            if self.first_compared.is_none()
+                && let Some(other) = self.others.get(directory)
+            {
                 self.marker.took_over = self.marker.took_over.max(other.time);
             }
             if !self.others.get(directory).is_some_and(|other| self.marker.succeeds(other)) {
@@ -213,7 +282,7 @@ impl<'a> Controller<'a> {
                 self.marker = Marker { controller, took_over, started, history: history.clone(), ..last.clone() };
                 // The predecessor has another successor, whose changes this cluster has lost.
                 if self.others.values().any(|other| other.succeeds(last) && !self.marker.succeeds(other)) {
-                    self.marker.rolled_back.push(last.point.unwrap_or(0)..started.unwrap_or(now));
+                    self.marker.rolled_back.push(last.point.unwrap_or(WallTime::EPOCH)..started.unwrap_or(now));
                 }
             }
         }
@@ -224,31 +293,41 @@ impl<'a> Controller<'a> {
                 foreign.join(", ")
             )
         });
-        if let Some(conflict) = conflict.as_ref().filter(|_| self.verdict.conflict.is_none()) {
+        if let Some(conflict) = &conflict
+            && self.verdict.conflict.is_none()
+        {
             warn!("{conflict}");
         }
         // An original that still runs needs an interval to write a marker that is too late for a predecessor.
-        let interval = millis(self.node.archiver.settings().interval);
-        let watched = millis(self.first_compared.get_or_insert_with(Instant::now).elapsed());
-        let is_alone = conflict.is_none() && (self.others.is_empty() || watched > CLOCK_MARGIN + 2 * interval);
-        self.verdict.may_delete_until = if is_alone { now + 2 * interval + CLOCK_MARGIN } else { 0 };
+        let interval = whole_millis(self.node.archiver.settings().interval);
+        let detection_time = interval.saturating_mul(2).saturating_add(CLOCK_MARGIN);
+        let first_compared = *self.first_compared.get_or_insert_with(Instant::now);
+        let watched = whole_millis(first_compared.elapsed());
+        let is_alone = conflict.is_none() && (self.others.is_empty() || watched > detection_time);
+        self.verdict.may_delete_until = if is_alone { now.plus(detection_time) } else { WallTime::EPOCH };
         self.verdict.conflict = conflict;
         Ok(())
     }
 
     /// Records the jumps of the clock since the last round, however brief the error was.
     fn follow_clock(&mut self, reading: Clock, jumps: &[clock::Jump]) {
-        let is_first_round = self.clock_followed.replace(reading.now).is_none();
+        let is_first_round = self.clock_followed.is_none();
+        self.clock_followed = Some(reading.now);
         if self.marker.manifests.is_empty() {
             return;
         }
-        let mut jumps: Vec<_> = jumps.iter().map(|it| Jump { from: it.from, to: it.to, is_observed: true }).collect();
+        let observed = |jump: &clock::Jump| Jump {
+            from: WallTime::from_millis(jump.from),
+            to: WallTime::from_millis(jump.to),
+            is_observed: true,
+        };
+        let mut jumps: Vec<_> = jumps.iter().map(observed).collect();
         if is_first_round {
             let is_known =
                 |jump: &Jump| self.marker.timeline.contains(*jump) || jump.from.max(jump.to) < self.marker.since;
             let known = jumps.iter().rposition(is_known).map_or(0, |last| last + 1);
             jumps.drain(..known);
-            let first_reading = jumps.first().map_or(reading.wall, |jump| jump.from);
+            let first_reading = jumps.first().map_or(WallTime::from_millis(reading.wall), |jump| jump.from);
             self.marker.resume_clock(first_reading, 2 * self.node.archiver.settings().interval);
         }
         for jump in jumps {
@@ -260,7 +339,8 @@ impl<'a> Controller<'a> {
     async fn check_manifest(&mut self) -> Result<(), BucketError> {
         self.rounds += 1;
         let Marker { cluster, ref manifests, .. } = self.marker;
-        if let Some(newest) = manifests.last().filter(|_| self.rounds.is_multiple_of(document::CHECK_ROUNDS))
+        if self.rounds.is_multiple_of(document::CHECK_ROUNDS)
+            && let Some(newest) = manifests.last()
             && !document::has_copies(&self.bucket.list(&manifest::directory(cluster)).await?, &newest.key(cluster))
         {
             self.applied = None;
@@ -286,8 +366,8 @@ impl<'a> Controller<'a> {
             let is_wanted = has_begun || !placement.queues.is_empty();
             let missed = {
                 let mut declarations = node.declarations.lock();
-                declarations.observe(&catalog, clock::wall());
-                has_begun.then(|| declarations.missed(first_new, |id| catalog.was_deleted(id))).flatten()
+                declarations.observe(&catalog, cluster_time());
+                if has_begun { declarations.missed(first_new, |id| catalog.was_deleted(id)) } else { None }
             };
             let mut manifest = is_wanted.then(|| Manifest::of(&catalog, name, node.cluster.rabbitmq_version(), missed));
             if let Some(manifest) = &mut manifest {
@@ -295,11 +375,10 @@ impl<'a> Controller<'a> {
             }
             let next_queue = catalog.next_queue();
             drop(catalog);
-            let encoded = manifest.map(|manifest| document::encode(&manifest));
-            (applied, next_queue, placement, encoded.map(|bytes| (document::digest(&bytes), bytes)))
+            Export { applied, next_queue, placement, manifest: manifest.as_ref().map(EncodedManifest::new) }
         });
-        let (applied, next_queue, placement, manifest) = export.await?;
-        if let Some((digest, bytes)) = manifest {
+        let Export { applied, next_queue, placement, manifest } = export.await?;
+        if let Some(EncodedManifest { digest, bytes }) = manifest {
             let Marker { cluster, point, .. } = self.marker;
             match self.marker.manifests.last() {
                 Some(last) if last.digest == digest && self.applied.is_some() => {}
@@ -309,24 +388,30 @@ impl<'a> Controller<'a> {
                 }
                 last => {
                     // A jump during this round is not in the timeline yet.
-                    let taken = round.wall + clock::now().micros_since(round.now).div_ceil(1_000);
+                    let elapsed = Duration::from_millis(clock::now().micros_since(round.now).div_ceil(1_000));
+                    let taken = WallTime::from_millis(round.wall).plus(elapsed);
                     let period = self.marker.last_reading()..self.marker.timeline.reading(taken);
-                    let time = taken.max(self.marker.time).max(last.map_or(0, |last| last.time + 1));
+                    let after_last = last.map_or(WallTime::EPOCH, |last| last.time.plus(MILLISECOND));
+                    let time = taken.max(self.marker.time).max(after_last);
                     let added = ManifestRef {
                         time,
                         digest,
                         changed_after: period.start.time,
-                        point: point.unwrap_or(0),
+                        point: point.unwrap_or(WallTime::EPOCH),
                         period: Some(period),
                     };
                     document::put_twice(self.bucket, &added.key(cluster), bytes).await?;
-                    self.marker.since = if has_begun { self.marker.since } else { time };
+                    if !has_begun {
+                        self.marker.since = time;
+                    }
                     self.marker.manifests.push(added);
                 }
             }
         }
         if placement.queues != self.placement.queues {
-            self.awaited.take_if(|(_, awaited)| awaited.has_moved(&placement));
+            if self.awaited.as_ref().is_some_and(|awaited| awaited.placement.has_moved(&placement)) {
+                self.awaited = None;
+            }
             self.placement = Arc::new(placement);
         }
         self.applied = Some(applied);
@@ -334,10 +419,15 @@ impl<'a> Controller<'a> {
         Ok(())
     }
 
-    fn advance(&mut self, reports: &BTreeMap<Process, Coverage>, now: u64) {
-        let current = (now, Arc::clone(&self.placement));
-        let point = |(time, placement): &(u64, Arc<Placement>)| placement.current_at(reports).map(|at| at.min(*time));
-        match point(&current).or_else(|queue| self.awaited.as_ref().map_or(Err(queue), point)) {
+    fn advance(&mut self, reports: &BTreeMap<Process, Coverage>, now: WallTime) {
+        let current = DatedPlacement { time: now, placement: Arc::clone(&self.placement) };
+        let mut proven = current.point(reports);
+        if proven.is_err()
+            && let Some(awaited) = &self.awaited
+        {
+            proven = awaited.point(reports);
+        }
+        match proven {
             Ok(point) => {
                 if point >= self.marker.since {
                     // After the clock has gone back, the earlier point would vouch for messages that are yet to come.
@@ -347,8 +437,9 @@ impl<'a> Controller<'a> {
                 self.stalled_rounds = 0;
             }
             Err(queue) => {
-                self.awaited.take_if(|_| !self.placement.queues.contains_key(&queue));
-                self.awaited.get_or_insert(current);
+                if self.awaited.is_none() || !self.placement.queues.contains_key(&queue) {
+                    self.awaited = Some(current);
+                }
                 self.stalled_rounds = self.stalled_rounds.saturating_add(1);
                 // Every failover costs a round or two.
                 let catalog = self.node.cluster.catalog();
@@ -360,13 +451,13 @@ impl<'a> Controller<'a> {
     }
 
     /// While the common point is old, reads each queue's own point from the heads, and lets the others advance.
-    async fn advance_past_stalled(&mut self, now: u64) -> Result<(), BucketError> {
+    async fn advance_past_stalled(&mut self, now: WallTime) -> Result<(), BucketError> {
         let max_age = STALLED_INTERVALS * self.node.archiver.settings().interval + FAILOVER_TIME;
-        let oldest = now.saturating_sub(millis(max_age));
+        let oldest = now.minus(max_age);
         let Marker { since, point: common, .. } = self.marker;
         let mut points = Vec::new();
-        if common.unwrap_or(since) < oldest || common.unwrap_or(0) < self.marker.partial_window.since() {
-            let heads = heads::read(self.bucket, &self.marker, 0, &mut Vec::new()).await?;
+        if common.unwrap_or(since) < oldest || common.unwrap_or(WallTime::EPOCH) < self.marker.partial_window.since() {
+            let heads = heads::read(self.bucket, &self.marker, WallTime::EPOCH, &mut Vec::new()).await?;
             for id in self.placement.queues.keys() {
                 let own = heads.get(id).into_iter().flatten().filter_map(|head| head.lacks_after).max();
                 let point = own.map(|own| own.min(now)).filter(|own| *own >= since).max(common);
@@ -378,7 +469,7 @@ impl<'a> Controller<'a> {
         let reached = current.first().or(stalled.last()).and_then(|it| it.point);
         self.marker.partial_point = self.marker.partial_point.max(reached);
         let window = self.node.archiver.settings().restore_window;
-        self.marker.move_partial_window(now, window, reached.unwrap_or(0), &points);
+        self.marker.move_partial_window(now, window, reached.unwrap_or(WallTime::EPOCH), &points);
         let catalog = self.node.cluster.catalog();
         let named = stalled.iter().take(MAX_NAMED_QUEUES).filter_map(|QueuePoint { point, queue }| {
             let queue = catalog.queue(*queue)?;
@@ -394,14 +485,18 @@ impl<'a> Controller<'a> {
     }
 
     /// Adds new authors to the marker, and drops the manifests and authors that no restorable time needs.
-    fn update_references(&mut self, reports: &BTreeMap<Process, Coverage>, now: u64) {
+    fn update_references(&mut self, reports: &BTreeMap<Process, Coverage>, now: WallTime) {
         let elapsed = std::mem::replace(&mut self.window_moved, Instant::now()).elapsed();
         self.marker.move_window(now, elapsed, self.node.archiver.settings().restore_window);
-        let now = now.max(self.marker.steady_time.unwrap_or(0));
+        let now = now.max(self.marker.steady_time.unwrap_or(WallTime::EPOCH));
         let Marker { since, authors, .. } = &mut self.marker;
         for (&process, report) in reports.iter().filter(|(_, report)| report.pages > 0) {
-            let author =
-                authors.entry(report.author).or_insert(Author { process, pages: 0, retired_at: None, confirmed_at: 0 });
+            let author = authors.entry(report.author).or_insert(Author {
+                process,
+                pages: 0,
+                retired_at: None,
+                confirmed_at: WallTime::EPOCH,
+            });
             author.confirmed_at = report.confirmed_at;
             author.pages = author.pages.max(report.pages);
         }
@@ -410,12 +505,17 @@ impl<'a> Controller<'a> {
             let is_registered = catalog.node(author.process.node).is_some_and(|node| node.process == author.process);
             if is_registered {
                 author.retired_at = None;
+                return true;
             }
-            is_registered || *author.retired_at.get_or_insert(now) >= *since
+            let retired_at = *author.retired_at.get_or_insert(now);
+            retired_at >= *since
         });
     }
 
     /// Deletes the documents that the written marker does not refer to, and that are older than its window.
+    ///
+    /// `self.marker` must have been written in this round, because its predecessor may refer to those documents. Nothing
+    /// is deleted unless the permission from [`Self::compare_markers`] still holds after the listings.
     async fn sweep(&self, mut markers: BTreeMap<String, Vec<String>>) -> Result<(), BucketError> {
         let Marker { cluster, since, ref manifests, ref authors, .. } = self.marker;
         markers.retain(|directory, _| self.others.get(directory).is_some_and(|other| other.time < since));
@@ -432,10 +532,10 @@ impl<'a> Controller<'a> {
             .flat_map(|(id, it)| (0..it.pages).map(|page| heads::key(cluster, *id, page)))
             .flat_map(|key| document::copies(&key))
             .collect();
-        pages.retain(|page| !needed.contains(&page.key) && page.modified < since.saturating_sub(2 * REWRITE_PERIOD));
+        pages.retain(|page| !needed.contains(&page.key) && page.modified < since.minus(2 * REWRITE_PERIOD));
         expired.extend(pages.into_iter().map(|page| page.key));
 
-        if !expired.is_empty() && clock::wall() < self.verdict.may_delete_until {
+        if !expired.is_empty() && cluster_time() < self.verdict.may_delete_until {
             self.bucket.delete(expired).await?;
         }
         Ok(())
@@ -453,19 +553,27 @@ mod tests {
     }
 
     fn placement(queues: &[(u64, u64, Option<u64>)]) -> Placement {
-        let queues = queues.iter().map(|(id, epoch, node)| (QueueId(*id), (Epoch(*epoch), node.map(process))));
+        let queues = queues
+            .iter()
+            .map(|(id, epoch, node)| (QueueId(*id), Leadership { epoch: Epoch(*epoch), leader: node.map(process) }));
         Placement::new(10, queues.collect())
     }
 
     #[test]
     fn the_point_needs_a_report_that_covers_each_queue() {
-        let report = Coverage { applied: 10, current_at: 500, ..Coverage::default() };
+        let report = Coverage { applied: 10, current_at: WallTime::from_millis(500), ..Coverage::default() };
         let point = |leader, second| {
             let reports = [(process(1), report), (process(2), second)].into();
             placement(&[(1, 1, Some(1)), (2, 1, leader)]).current_at(&reports)
         };
-        assert_eq!(point(Some(2), Coverage { current_at: 400, ..report }), Ok(400));
-        assert_eq!(point(Some(2), Coverage { first_uncovered: Some(QueueId(3)), ..report }), Ok(500));
+        assert_eq!(
+            point(Some(2), Coverage { current_at: WallTime::from_millis(400), ..report }),
+            Ok(WallTime::from_millis(400))
+        );
+        assert_eq!(
+            point(Some(2), Coverage { first_uncovered: Some(QueueId(3)), ..report }),
+            Ok(WallTime::from_millis(500))
+        );
         assert_eq!(point(Some(2), Coverage { first_uncovered: Some(QueueId(2)), ..report }), Err(QueueId(2)));
         assert_eq!(point(Some(2), Coverage { applied: 9, ..report }), Err(QueueId(2)));
         assert_eq!([point(None, report), point(Some(3), report)], [Err(QueueId(2)); 2]);

@@ -2,14 +2,13 @@
 //! log decides: an entry is no later than any entry that follows it.
 
 use warren_bucket::{Bucket, BucketError, EntriesKey};
-use warren_membership::clock;
 use warren_replication::archive::Run;
 use warren_replication::record::{Entry, Record};
-use warren_types::{Index, QueueId, SessionKind, is_ahead};
+use warren_types::{Index, QueueId, SessionKind, WallTime};
 
-use super::CLOCK_MARGIN;
 use super::replay::Entries;
 use super::timeline::ClockErrors;
+use super::{CLOCK_MARGIN, cluster_time, is_ahead};
 
 /// The number of objects per listing.
 const PAGE: usize = 1_000;
@@ -32,8 +31,9 @@ impl Cut {
         bucket: &Bucket,
         queue: QueueId,
         runs: &[Run],
-        (first, last): (Index, Index),
-        time: u64,
+        first: Index,
+        last: Index,
+        time: WallTime,
         errors: &ClockErrors,
     ) -> Result<Self, BucketError> {
         let cut = Self { settled: first.before(), published: first.before() };
@@ -49,9 +49,10 @@ impl Cut {
                 for object in &objects {
                     let until = object.last.min(end);
                     let is_candidate = search.is_candidate(object);
-                    if std::mem::replace(&mut follows_candidate, is_candidate) || is_candidate {
+                    if is_candidate || follows_candidate {
                         search.read(Entries::new(bucket, queue, runs, from, until)).await?;
                     }
+                    follows_candidate = is_candidate;
                     from = until.next();
                 }
                 if objects.len() < PAGE {
@@ -59,18 +60,17 @@ impl Cut {
                 }
             }
         }
-        search.compare_next(clock::wall(), last);
+        search.compare_next(cluster_time(), last);
         Ok(search.cut)
     }
 }
 
-/// Times are in milliseconds since 1970.
 struct Search<'a> {
-    time: u64,
+    time: WallTime,
     errors: &'a ClockErrors,
     cut: Cut,
     /// The timestamp that follows the last one up to `time`.
-    next_time: Option<u64>,
+    next_time: Option<WallTime>,
     is_next_postdated: bool,
 }
 
@@ -91,40 +91,46 @@ impl Search<'_> {
 
     fn observe(&mut self, entry: &Entry) {
         let index = entry.position.index;
+        let stamp = stamp_of(entry);
         let has_clock_time = has_clock_time(entry);
-        if entry.time > self.time {
-            self.next_time.get_or_insert(entry.time);
+        if stamp > self.time {
+            self.next_time.get_or_insert(stamp);
             if has_clock_time {
-                self.compare_next(entry.time, index.before());
+                self.compare_next(stamp, index.before());
             }
         } else if has_clock_time || self.next_time.is_none() {
-            if self.follows_old_error(entry.time) {
+            if self.follows_old_error(stamp) {
                 self.cut.settled = index.before();
             }
             self.cut.published = index;
             self.next_time = None;
             self.is_next_postdated = false;
         }
-        if has_clock_time && entry.time <= self.time.saturating_sub(CLOCK_MARGIN) {
+        if has_clock_time && stamp <= self.time.minus(CLOCK_MARGIN) {
             self.cut.settled = index;
         }
     }
 
     /// Whether an entry with this timestamp is the first one after a clock error that ended before the margin.
-    fn follows_old_error(&self, stamp: u64) -> bool {
+    fn follows_old_error(&self, stamp: WallTime) -> bool {
         let has_fallen = self.next_time.is_some_and(|next| is_ahead(next, stamp) && self.errors.may_be_postdated(next));
-        has_fallen && self.errors.corrected_at.is_some_and(|at| at <= self.time.saturating_sub(CLOCK_MARGIN))
+        has_fallen && self.errors.corrected_at.is_some_and(|at| at <= self.time.minus(CLOCK_MARGIN))
     }
 
     /// Compares the entries after the cut with a reading of the clock that followed the entry `last`. If they are
     /// postdated, they may precede the time, so their messages are restored unless the error is known to be later.
-    fn compare_next(&mut self, reading: u64, last: Index) {
+    fn compare_next(&mut self, reading: WallTime, last: Index) {
         let may_precede = |next| is_ahead(next, reading) && !self.errors.is_later(next);
         if !self.is_next_postdated && self.next_time.is_some_and(may_precede) {
             self.cut.published = last;
             self.is_next_postdated = true;
         }
     }
+}
+
+/// The timestamp of an entry.
+pub(super) fn stamp_of(entry: &Entry) -> WallTime {
+    WallTime::from_millis(entry.time)
 }
 
 /// Copied messages keep their original times, which say nothing about earlier entries.

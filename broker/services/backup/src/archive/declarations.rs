@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use warren_catalog::State;
 use warren_http_client::model::ShortLivedQueues;
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
-use super::manifest::ListedQueue;
+use super::manifest::{ListedQueue, ScopedName};
 
 const MAX_DECLARATIONS: usize = 1_024;
 
@@ -36,15 +36,14 @@ pub(super) struct Declarations {
 #[derive(Debug)]
 struct Declaration {
     id: QueueId,
-    /// The virtual host and the name, unless the queue was deleted before it was observed.
-    name: Option<(String, String)>,
-    /// In milliseconds since 1970.
-    observed_at: u64,
+    /// `None` if the queue was deleted before it was observed.
+    name: Option<ScopedName>,
+    observed_at: WallTime,
 }
 
 impl Declarations {
-    /// Records the queues that were declared since the previous call. `now` is in milliseconds since 1970.
-    pub(super) fn observe(&mut self, catalog: &State, now: u64) {
+    /// Records the queues that were declared since the previous call.
+    pub(super) fn observe(&mut self, catalog: &State, now: WallTime) {
         let end = catalog.next_queue();
         let Some(start) = self.next.replace(end) else {
             self.first = end;
@@ -53,7 +52,7 @@ impl Declarations {
         for id in (start.0..end.0).map(QueueId) {
             let queue = catalog.queue(id);
             if queue.is_none_or(|queue| queue.durable && queue.exclusive.is_none() && !queue.is_coordinator_stream()) {
-                let name = queue.map(|queue| (queue.vhost.clone(), queue.name.clone()));
+                let name = queue.map(|queue| ScopedName { vhost: queue.vhost.clone(), name: queue.name.clone() });
                 self.push(Declaration { id, name, observed_at: now });
             }
         }
@@ -81,8 +80,10 @@ impl Declarations {
         let has_unnamed = (first.0..self.first.0).map(QueueId).any(&was_deleted);
         let mut queues = ShortLivedQueues { has_unnamed, ..ShortLivedQueues::default() };
         for Declaration { name, .. } in self.durable.iter().filter(|it| it.id >= first && was_deleted(it.id)) {
-            queues.has_unnamed |= name.is_none();
-            queues.named.extend(name.clone());
+            match name {
+                Some(ScopedName { vhost, name }) => queues.named.push((vhost.clone(), name.clone())),
+                None => queues.has_unnamed = true,
+            }
         }
         (queues.has_unnamed || !queues.named.is_empty()).then_some(Missed { first, queues })
     }
@@ -97,8 +98,8 @@ mod tests {
         let mut declarations = Declarations::default();
         // Odd IDs are temporary queues. The declaration of ID 2 is evicted, and that of ID 6 was observed too late.
         for id in (1..=MAX_DECLARATIONS as u64 + 1).map(|nth| 2 * nth) {
-            let name = (id != 6).then(|| ("/".to_owned(), id.to_string()));
-            declarations.push(Declaration { id: QueueId(id), name, observed_at: 0 });
+            let name = (id != 6).then(|| ScopedName { vhost: "/".to_owned(), name: id.to_string() });
+            declarations.push(Declaration { id: QueueId(id), name, observed_at: WallTime::EPOCH });
         }
         let missed = |first, deleted| {
             let missed = declarations.missed(QueueId(first), |id| id == QueueId(deleted));

@@ -59,5 +59,9 @@ pub(super) async fn get_either<T: DeserializeOwned>(bucket: &Bucket, key: &str) 
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let (header, json) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-    (header.split_once(' ')? == (FORMAT, &digest(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
+    let (format, expected_digest) = header.split_once(' ')?;
+    if format != FORMAT || expected_digest != digest(json.as_bytes()) {
+        return None;
+    }
+    serde_json::from_str(json).ok()
 }

@@ -2,6 +2,7 @@
 //! it leads, in pages, and rewrites only the pages that have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use warren_archive::Completeness;
@@ -10,14 +11,14 @@ use warren_bucket::{Bucket, BucketError};
 use warren_membership::History;
 use warren_replication::archive::Run;
 use warren_shard::step::ArchiveProgress;
-use warren_types::{Epoch, Index, QueueId, is_ahead};
+use warren_types::{Epoch, Index, QueueId, WallTime};
 
 use super::marker::Marker;
-use super::{document, unless_lost};
+use super::{document, is_ahead, unless_lost};
 
 const QUEUES_PER_PAGE: usize = 1_024;
-/// All pages are rewritten after this many milliseconds, which replaces damaged ones.
-pub(super) const REWRITE_PERIOD: u64 = 86_400_000;
+/// All pages are rewritten after this time, which replaces damaged ones.
+pub(super) const REWRITE_PERIOD: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
@@ -29,10 +30,10 @@ pub(super) struct Head {
     /// The writer of the newest checkpoint need not have a run, so this identifies the checkpoint.
     pub(super) checkpoint: Option<warren_replication::archive::ArchivedCheckpoint>,
     /// The author led in this epoch by this time. Release 0.5.0 lacks this and the following fields.
-    pub(super) began: Option<u64>,
+    pub(super) began: Option<WallTime>,
     /// The archive may lack the changes after this time. If a page has none, the author's `confirmed_at` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) lacks_after: Option<u64>,
+    pub(super) lacks_after: Option<WallTime>,
     /// The author's heads from before a gap, or before the log or the archive restarted from an earlier state, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) earlier: Vec<Self>,
@@ -55,11 +56,11 @@ impl Head {
         let Some(last) = earlier.runs.last().filter(|last| last.last > expired) else { return false };
         let next = self.runs.iter().find(|run| run.last > last.last);
         let has_gap = next.is_some_and(|run| run.first > last.last.next());
-        earlier.lacks_after > Some(0) && (has_gap || !self.has_end_of(last))
+        earlier.lacks_after > Some(WallTime::EPOCH) && (has_gap || !self.has_end_of(last))
     }
 
     /// Limits the time up to which the head counts as complete.
-    fn limit(&mut self, time: u64) {
+    fn limit(&mut self, time: WallTime) {
         self.lacks_after = Some(self.lacks_after.map_or(time, |known| known.min(time)));
     }
 }
@@ -75,9 +76,12 @@ pub(super) struct Observation {
 
 impl Observation {
     /// `None` if the archive was rewound to its start, because a restore would take it for that of an empty queue.
-    fn into_head(self, previous: Option<Head>, now: u64) -> Option<Head> {
+    fn into_head(self, previous: Option<Head>, now: WallTime) -> Option<Head> {
         let ArchiveProgress { epoch, archive, is_archiving, .. } = self.progress;
-        let archive = Some(archive.unwrap_or_default()).filter(|it| it.end > Index(0) || it.uploaded_bytes == 0)?;
+        let archive = archive.unwrap_or_default();
+        if archive.end == Index(0) && archive.uploaded_bytes > 0 {
+            return None;
+        }
         let completeness = self.completeness.filter(|it| is_archiving && it.epoch == epoch);
         let mut head = Head {
             epoch,
@@ -85,7 +89,7 @@ impl Observation {
             end: archive.end,
             checkpoint: archive.checkpoint,
             began: Some(now),
-            lacks_after: completeness.map_or(Some(0), |it| it.lacks_after),
+            lacks_after: completeness.map_or(Some(WallTime::EPOCH), |it| it.lacks_after),
             earlier: Vec::new(),
         };
         let Some(mut previous) = previous else { return Some(head) };
@@ -133,17 +137,17 @@ pub(super) struct Heads {
     pages: Vec<Page>,
     page_of: BTreeMap<QueueId, usize>,
     /// The queues that are no longer archived here, and since when. A deleted queue stays restorable through its head.
-    retired: BTreeMap<QueueId, u64>,
+    retired: BTreeMap<QueueId, WallTime>,
     unwritten: BTreeSet<usize>,
     version: u64,
     rounds: u64,
     /// The catalog has confirmed the leaderships of all heads that are not retired up to this time.
-    confirmed_at: u64,
+    confirmed_at: WallTime,
 }
 
 impl Heads {
     /// Records a queue's progress. Returns whether [`Self::epoch`] has changed.
-    pub(super) fn update(&mut self, queue: QueueId, observed: Option<Observation>, now: u64) -> bool {
+    pub(super) fn update(&mut self, queue: QueueId, observed: Option<Observation>, now: WallTime) -> bool {
         let before = self.epoch(queue);
         let observed = observed.filter(|observed| observed.progress.may_archive);
         let is_archiving = observed.as_ref().is_some_and(|observed| observed.progress.is_archiving);
@@ -185,16 +189,18 @@ impl Heads {
 
     /// Confirms the heads up to `time`, unless a catalog from after that time shows that one of their epochs has ended.
     /// Returns the last confirmed time.
-    pub(super) fn confirm(&mut self, time: u64, current_epoch: impl Fn(QueueId) -> Option<Epoch>) -> u64 {
+    pub(super) fn confirm(&mut self, time: WallTime, current_epoch: impl Fn(QueueId) -> Option<Epoch>) -> WallTime {
         if is_ahead(self.confirmed_at, time) {
             // The clock was set back, so these times would vouch for messages that are yet to come.
-            let forget = |head: &mut Head| head.lacks_after = head.lacks_after.map(|it| if it > time { 0 } else { it });
+            let forget = |head: &mut Head| {
+                head.lacks_after = head.lacks_after.map(|it| if it > time { WallTime::EPOCH } else { it })
+            };
             for head in self.pages.iter_mut().flat_map(Page::values_mut) {
                 forget(head);
                 head.earlier.iter_mut().for_each(forget);
             }
             self.unwritten.extend(0..self.pages.len());
-            self.confirmed_at = 0;
+            self.confirmed_at = WallTime::EPOCH;
         }
         let mut led = self.pages.iter().flatten().filter(|(queue, _)| !self.retired.contains_key(queue));
         if led.all(|(queue, head)| current_epoch(*queue) == Some(head.epoch)) {
@@ -204,7 +210,7 @@ impl Heads {
     }
 
     /// Drops the heads that were retired before the earliest restorable time, and has all pages written again.
-    pub(super) fn renew(&mut self, since: u64) {
+    pub(super) fn renew(&mut self, since: WallTime) {
         for head in self.pages.iter_mut().flat_map(Page::values_mut) {
             let successors = std::iter::once(&*head).chain(&head.earlier);
             let needed = successors.take_while(|successor| successor.began >= Some(since)).count();
@@ -247,7 +253,7 @@ impl Heads {
 pub(super) async fn read(
     bucket: &Bucket,
     marker: &Marker,
-    point: u64,
+    point: WallTime,
     damage: &mut Vec<String>,
 ) -> Result<BTreeMap<QueueId, Vec<Head>>, BucketError> {
     let mut all = BTreeMap::<_, Vec<Head>>::new();

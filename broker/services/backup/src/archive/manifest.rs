@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warren_bucket::keys::cluster_directory;
 use warren_catalog::State;
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
 use super::declarations::Missed;
 use super::timeline::Reading;
@@ -28,9 +28,16 @@ pub(super) struct ListedQueue {
     pub(super) name: String,
     pub(super) kind: Kind,
     pub(super) is_archived: bool,
-    /// The queue existed at this time, in milliseconds since 1970. Set if the controller has seen its declaration.
+    /// The queue existed at this time. Set if the controller has seen its declaration.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) declared_by: Option<u64>,
+    pub(super) declared_by: Option<WallTime>,
+}
+
+/// The name of a queue or another definition, with its virtual host.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ScopedName {
+    pub(super) vhost: String,
+    pub(super) name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,16 +72,16 @@ impl Manifest {
     }
 }
 
-/// A marker's reference to a manifest. Times are in milliseconds since 1970.
+/// A marker's reference to a manifest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ManifestRef {
     /// When it was taken, or later after a clock error, so that keys ascend.
-    pub(super) time: u64,
+    pub(super) time: WallTime,
     pub(super) digest: String,
     /// The previous manifest was still accurate at this time.
-    pub(super) changed_after: u64,
+    pub(super) changed_after: WallTime,
     /// The restorable point when it was taken. The archives of the queues that it drops are complete up to there.
-    pub(super) point: u64,
+    pub(super) point: WallTime,
     /// See [`Self::period`]. Release 0.5.0 does not write it.
     pub(super) period: Option<Range<Reading>>,
 }
@@ -86,7 +93,7 @@ impl ManifestRef {
     }
 
     pub(super) fn key(&self, cluster: u64) -> String {
-        format!("{}/{:015}-{}", directory(cluster), self.time, self.digest)
+        format!("{}/{:015}-{}", directory(cluster), self.time.as_millis(), self.digest)
     }
 }
 

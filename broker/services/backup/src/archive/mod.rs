@@ -27,14 +27,20 @@ mod replay;
 mod saved_window;
 mod timeline;
 
+use std::time::Duration;
+
 use chrono::{DateTime, SecondsFormat};
 use warren_bucket::BucketError;
+use warren_membership::clock;
+use warren_types::WallTime;
 
 pub use contents::{PartRequest, QueueRequest};
 pub use points::RestorePoints;
 
-/// The difference up to which the clocks of nodes count as agreeing (§6.12), in milliseconds.
-const CLOCK_MARGIN: u64 = 5_000;
+/// The difference up to which the clocks of nodes count as agreeing (§6.12).
+const CLOCK_MARGIN: Duration = Duration::from_secs(5);
+/// The resolution of the wall clock.
+const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// Why a past state cannot be read from the bucket.
 #[derive(Debug, thiserror::Error)]
@@ -56,8 +62,29 @@ impl ArchiveError {
     }
 }
 
-/// Formats milliseconds since 1970 as `--at` accepts them.
-fn rfc3339(millis: u64) -> String {
+/// The cluster's time (§6.12).
+fn cluster_time() -> WallTime {
+    WallTime::from_millis(clock::wall())
+}
+
+/// Whether the clock that stamped `time` contradicts the one that now reads `wall`.
+fn is_ahead(time: WallTime, wall: WallTime) -> bool {
+    warren_types::is_ahead(time.as_millis(), wall.as_millis())
+}
+
+/// The difference between two times, whichever is later.
+fn distance(one: WallTime, other: WallTime) -> Duration {
+    one.max(other).since(one.min(other))
+}
+
+/// Rounds a duration down to the resolution of the wall clock.
+fn whole_millis(duration: Duration) -> Duration {
+    Duration::from_millis(crate::save::millis(duration))
+}
+
+/// Formats a time as `--at` accepts it.
+fn rfc3339(time: WallTime) -> String {
+    let millis = time.as_millis();
     let time = i64::try_from(millis).ok().and_then(DateTime::from_timestamp_millis);
     time.map_or_else(|| millis.to_string(), |time| time.to_rfc3339_opts(SecondsFormat::Millis, true))
 }

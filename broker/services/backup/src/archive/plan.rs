@@ -6,17 +6,16 @@ use serde_json::Value;
 use warren_bucket::keys::cluster_directory;
 use warren_bucket::{Bucket, BucketError};
 use warren_http_client::model::{ArchivePlan, ArchiveView, ArchivedQueue, ShortLivedQueues};
-use warren_membership::clock;
 use warren_replication::record;
-use warren_types::QueueId;
+use warren_types::{QueueId, WallTime};
 
 use super::branches::Branches;
 use super::contents::QueueRequest;
 use super::declarations::Missed;
 use super::heads::{self, Head};
-use super::manifest::{ListedQueue, Manifest};
+use super::manifest::{ListedQueue, Manifest, ScopedName};
 use super::marker::{self, Marker};
-use super::{ArchiveError, CLOCK_MARGIN, RestorePoints, document, rfc3339, unless_lost};
+use super::{ArchiveError, CLOCK_MARGIN, RestorePoints, cluster_time, document, rfc3339, unless_lost};
 use crate::Backups;
 
 impl Backups {
@@ -35,8 +34,13 @@ impl Backups {
     ///
     /// # Errors
     /// The cluster is ambiguous, the time is outside its window, or the bucket cannot be read.
-    pub async fn archive_plan(&self, cluster: Option<&str>, time: Option<u64>) -> Result<ArchivePlan, ArchiveError> {
+    pub async fn archive_plan(
+        &self,
+        cluster: Option<&str>,
+        time_millis: Option<u64>,
+    ) -> Result<ArchivePlan, ArchiveError> {
         let bucket = self.bucket()?;
+        let time = time_millis.map(WallTime::from_millis);
         let mut damage = Vec::new();
         let marker = select_marker(bucket, cluster, time, &mut damage).await?;
         plan(bucket, &marker, time, damage).await
@@ -47,7 +51,7 @@ impl Backups {
 pub(super) async fn plan(
     bucket: &Bucket,
     marker: &Marker,
-    time: Option<u64>,
+    time: Option<WallTime>,
     mut damage: Vec<String>,
 ) -> Result<ArchivePlan, ArchiveError> {
     let time = check_time(marker, time).map_err(ArchiveError::NotRestorable)?;
@@ -56,7 +60,7 @@ pub(super) async fn plan(
     let too_early = || ArchiveError::NotRestorable(format!("{} is before the restore window", rfc3339(time)));
     let current = earlier.last().ok_or_else(too_early)?;
     let mut manifest: Manifest = document::get_either(bucket, &current.key(marker.cluster)).await?;
-    let common_point = marker.point.unwrap_or(0).min(time);
+    let common_point = marker.point.unwrap_or(WallTime::EPOCH).min(time);
     let point = later.first().map_or(common_point, |next| next.point.min(common_point));
     let mut heads = heads::read(bucket, marker, point, &mut damage).await?;
     let mut short_lived = ShortLivedQueues::default();
@@ -72,7 +76,7 @@ pub(super) async fn plan(
         for queue in manifest.queues.iter_mut().filter(|queue| archived.contains(&queue.id)) {
             queue.is_archived |= common_point < time || heads.contains_key(&queue.id);
         }
-        let precedes = |stamp: u64| stamp <= time && !clock.may_be_backdated(stamp);
+        let precedes = |stamp: WallTime| stamp <= time && !clock.may_be_backdated(stamp);
         add_declared(bucket, &mut manifest, next, &mut heads, precedes, &mut damage).await?;
     }
     // The restorable point vouches only for the queues that were still archived when it passed the time.
@@ -104,7 +108,7 @@ pub(super) async fn plan(
     Ok(ArchivePlan {
         cluster,
         number: marker.cluster,
-        time,
+        time: time.as_millis(),
         definitions,
         queues: queues.collect(),
         short_lived,
@@ -116,7 +120,7 @@ pub(super) async fn plan(
 async fn select_marker(
     bucket: &Bucket,
     wanted: Option<&str>,
-    time: Option<u64>,
+    time: Option<WallTime>,
     damage: &mut Vec<String>,
 ) -> Result<Marker, ArchiveError> {
     let mut choices = Vec::new();
@@ -128,7 +132,14 @@ async fn select_marker(
         let is_wanted = wanted.is_none_or(|wanted| wanted.starts_with(&directory));
         for keys in marker::list(bucket, cluster).await?.into_values() {
             let marker = marker::newest(bucket, &keys).await;
-            markers.extend(unless_lost(marker, |error| damage.extend(is_wanted.then_some(error)))?);
+            let report = |error| {
+                if is_wanted {
+                    damage.push(error);
+                }
+            };
+            if let Some(marker) = unless_lost(marker, report)? {
+                markers.push(marker);
+            }
         }
         let newest: Vec<_> = markers.iter().filter(|it| !markers.iter().any(|other| other.succeeds(it))).collect();
         let current = time.and_then(|time| current_at(time, &newest, &markers));
@@ -158,7 +169,7 @@ async fn select_marker(
 
 /// Among the newest markers of a cluster's branches, finds the one that was current at a time. A rollback starts a branch
 /// after the previous one has stopped. There is no result if branches ran concurrently, as copies do.
-fn current_at<'a>(time: u64, newest: &[&'a Marker], all: &[Marker]) -> Option<&'a Marker> {
+fn current_at<'a>(time: WallTime, newest: &[&'a Marker], all: &[Marker]) -> Option<&'a Marker> {
     let mut branches = newest.to_vec();
     branches.sort_by_cached_key(|branch| first_start(branch, newest, all));
     // The history that several branches share belongs to the earliest of them.
@@ -168,20 +179,20 @@ fn current_at<'a>(time: u64, newest: &[&'a Marker], all: &[Marker]) -> Option<&'
     branches.get(current).copied().filter(|_| is_sequential)
 }
 
-/// When the first controller of a branch started that precedes none of the `others`, in milliseconds since 1970.
-fn first_start(branch: &Marker, others: &[&Marker], all: &[Marker]) -> u64 {
+/// When the first controller of a branch started that precedes none of the `others`.
+fn first_start(branch: &Marker, others: &[&Marker], all: &[Marker]) -> WallTime {
     let is_shared = |marker: &Marker| others.iter().any(|it| it.controller != branch.controller && it.succeeds(marker));
     let own = all.iter().filter(|it| it.controller == branch.controller || branch.succeeds(it) && !is_shared(it));
-    own.map(|it| it.started.unwrap_or(it.took_over.saturating_sub(CLOCK_MARGIN))).min().unwrap_or(0)
+    own.map(|it| it.started.unwrap_or(it.took_over.minus(CLOCK_MARGIN))).min().unwrap_or(WallTime::EPOCH)
 }
 
-fn check_time(marker: &Marker, time: Option<u64>) -> Result<u64, String> {
+fn check_time(marker: &Marker, time: Option<WallTime>) -> Result<WallTime, String> {
     let point = marker.latest().ok_or("the cluster has no restorable point yet: its first uploads are not complete")?;
     let time = time.unwrap_or(point);
     let problem = match time {
         time if (marker.since..=point).contains(&time) => return Ok(time),
         time if time < marker.since => "before the restore window",
-        time if time > clock::wall() => "in the future",
+        time if time > cluster_time() => "in the future",
         _ => "after the restorable point",
     };
     let [time, since, point] = [time, marker.since.max(marker.partial_window.since()), point].map(rfc3339);
@@ -195,10 +206,10 @@ async fn add_declared(
     manifest: &mut Manifest,
     next: Manifest,
     heads: &mut BTreeMap<QueueId, Vec<Head>>,
-    precedes: impl Fn(u64) -> bool,
+    precedes: impl Fn(WallTime) -> bool,
     damage: &mut Vec<String>,
 ) -> Result<(), BucketError> {
-    let name = |queue: &ListedQueue| (queue.vhost.clone(), queue.name.clone());
+    let name = |queue: &ListedQueue| ScopedName { vhost: queue.vhost.clone(), name: queue.name.clone() };
     let known: BTreeSet<QueueId> = manifest.queues.iter().map(|queue| queue.id).collect();
     let kept: BTreeSet<QueueId> = next.queues.iter().map(|queue| queue.id).collect();
     let deleted: BTreeSet<_> = manifest.queues.iter().filter(|queue| !kept.contains(&queue.id)).map(name).collect();
@@ -218,7 +229,8 @@ async fn add_declared(
         } else if let Some(run) = heads.iter().rev().find_map(|head| head.runs.first().copied()) {
             let entries = bucket.read_entries(queue.id, run, run.first, 1).await;
             let entries = unless_lost(entries, |error| damage.push(error))?.unwrap_or_default();
-            if entries.first().is_some_and(|entry| record::time(entry).is_ok_and(&precedes)) {
+            if entries.first().is_some_and(|entry| record::time(entry).map(WallTime::from_millis).is_ok_and(&precedes))
+            {
                 replaced.insert(name(queue));
             }
         }
@@ -231,7 +243,7 @@ async fn add_declared(
         let Some(Value::Array(rows)) = manifest.definitions.get_mut(kind) else { continue };
         let key = |row: &Value| {
             let name = row["name"].as_str().map_or_else(|| row.to_string(), str::to_owned);
-            (row["vhost"].as_str().unwrap_or_default().to_owned(), name)
+            ScopedName { vhost: row["vhost"].as_str().unwrap_or_default().to_owned(), name }
         };
         rows.retain(|row| kind != "queues" || !replaced.contains(&key(row)));
         let known: BTreeSet<_> = rows.iter().map(key).collect();

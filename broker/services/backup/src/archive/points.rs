@@ -15,7 +15,7 @@ use warren_bucket::keys::cluster_directory;
 use warren_http_client::model::{ArchiveNodeRow, ArchiveProof, ArchiveView, StalledQueue};
 use warren_membership::{Membership, clock};
 use warren_service::Cluster;
-use warren_types::{Moment, Process, QueueId};
+use warren_types::{Moment, Process, QueueId, WallTime};
 
 use super::controller::{Controller, leaders};
 use super::declarations::Declarations;
@@ -23,7 +23,7 @@ use super::heads::{Heads, Observation, REWRITE_PERIOD};
 use super::marker::Marker;
 use super::proof::Prover;
 use super::saved_window::{SavedWindow, Window};
-use super::{document, rfc3339};
+use super::{cluster_time, distance, document, rfc3339, whole_millis};
 use crate::save::millis;
 
 /// The longest time between two exchanges of reports.
@@ -45,44 +45,45 @@ pub(super) struct Coverage {
     pub(super) applied: u64,
     /// The first queue that the node should archive according to that catalog, but does not.
     pub(super) first_uncovered: Option<QueueId>,
-    /// The heads include everything that was confirmed at this time, in milliseconds since 1970.
-    pub(super) current_at: u64,
+    /// The heads include everything that was confirmed at this time.
+    pub(super) current_at: WallTime,
     /// Each head's own statement of its completeness holds up to this time.
     #[serde(default)]
-    pub(super) confirmed_at: u64,
+    pub(super) confirmed_at: WallTime,
 }
 
-/// The controller's conclusions. Times are in milliseconds since 1970.
+/// The controller's conclusions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Verdict {
     pub(super) term: u64,
     pub(super) window: Option<Window>,
-    pub(super) may_delete_until: u64,
+    pub(super) may_delete_until: WallTime,
     pub(super) error: Option<String>,
     pub(super) conflict: Option<String>,
-    pub(super) latest: Option<u64>,
+    pub(super) latest: Option<WallTime>,
     pub(super) partial_window: PartialWindow,
-    pub(super) steady_time: u64,
+    pub(super) steady_time: WallTime,
     pub(super) stalled_queues: u64,
     pub(super) stalled: Vec<StalledQueue>,
     pub(super) proof: Option<Proof>,
 }
 
 impl Verdict {
+    /// The start of the restore window. Without a window, nothing may expire.
+    fn restorable_since(&self) -> WallTime {
+        self.window.map_or(WallTime::EPOCH, |window| window.since)
+    }
+
     fn horizon(&self) -> Horizon {
-        Horizon {
-            since: self.window.map_or(0, |(since, _)| since),
-            partial: self.partial_window.clone(),
-            steady_time: self.steady_time,
-        }
+        Horizon { since: self.restorable_since(), partial: self.partial_window.clone(), steady_time: self.steady_time }
     }
 }
 
 /// A proof with the time of its point, from which each node derives the age.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Proof {
-    point: u64,
+    point: WallTime,
     result: ArchiveProof,
 }
 
@@ -103,6 +104,25 @@ struct Known {
     verdict: Verdict,
     /// This node's last proof in its current term as the controller.
     proof: Option<Proof>,
+}
+
+impl Known {
+    /// Applies the gossiped reports. `newest` is the verdict with the highest term among them.
+    fn update(&mut self, nodes: Vec<ArchiveNodeRow>, newest: Option<Verdict>) {
+        if let Some(mut verdict) = newest
+            && verdict.term >= self.verdict.term
+        {
+            // A new controller knows no window until a round succeeds. If it finds none then, there is none.
+            if verdict.window.is_none() && verdict.error.is_some() {
+                verdict.window = self.verdict.window;
+            }
+            if verdict.proof.is_none() {
+                verdict.proof = self.verdict.proof.take();
+            }
+            self.verdict = verdict;
+        }
+        self.nodes = nodes;
+    }
 }
 
 /// Maintains the restorable point, and permits the archiver to delete while no copy of the cluster shares the bucket.
@@ -129,15 +149,15 @@ impl RestorePoints {
         let known = self.known.lock();
         let Verdict { window, error, conflict, latest, stalled_queues, stalled, proof, .. } = known.verdict.clone();
         let partial_since = known.verdict.partial_window.since();
-        let age_seconds = |point: u64| clock::wall().saturating_sub(point) / 1_000;
+        let age_seconds = |point: WallTime| cluster_time().since(point).as_secs();
         ArchiveView {
             enabled: self.archiver.bucket().is_some(),
             url: self.archiver.bucket().map(|bucket| bucket.url().to_owned()),
             cluster: cluster_directory(self.cluster.cluster_number()),
-            restorable_since: window.map(|(since, _)| rfc3339(since.max(partial_since))),
-            restorable_at: window.map(|(_, point)| rfc3339(point)),
-            restorable_age_seconds: window.map(|(_, point)| age_seconds(point)),
-            latest_at: latest.or(window.map(|(_, point)| point)).map(rfc3339),
+            restorable_since: window.map(|window| rfc3339(window.since.max(partial_since))),
+            restorable_at: window.map(|window| rfc3339(window.point)),
+            restorable_age_seconds: window.map(|window| age_seconds(window.point)),
+            latest_at: latest.or(window.map(|window| window.point)).map(rfc3339),
             stalled_queues,
             stalled,
             proof: proof.map(|proof| ArchiveProof { age_seconds: age_seconds(proof.point), ..proof.result }),
@@ -171,7 +191,7 @@ impl RestorePoints {
         applied.mark_changed();
         while applied.changed().await.is_ok() {
             let catalog = self.cluster.catalog();
-            self.declarations.lock().observe(&catalog, clock::wall());
+            self.declarations.lock().observe(&catalog, cluster_time());
         }
     }
 
@@ -200,7 +220,7 @@ impl RestorePoints {
     /// The time between two rounds. It is shorter at first, because the elections after a restart cost a round or two.
     fn round_period(&self, started: Moment) -> Duration {
         let interval = self.archiver.settings().interval;
-        let is_starting = clock::now().micros_since(started) < clock::micros(2 * interval);
+        let is_starting = clock::now().since(started) < 2 * interval;
         if is_starting { (interval / 4).max(MAX_STEP).min(interval) } else { interval }
     }
 
@@ -209,12 +229,12 @@ impl RestorePoints {
         let mut heads = Heads::default();
         let mut coverage = Coverage { author: rand::random(), ..Coverage::default() };
         let mut round = 0;
-        let mut renewed = clock::wall();
+        let mut renewed = cluster_time();
         let mut has_moved = true;
         loop {
             // Heads are collected more often than written, because a deleted queue takes its progress with it.
             clock::tick(self.step()).await;
-            let now = clock::wall();
+            let now = cluster_time();
             let applied = *self.membership.applied().borrow();
             // The first time precedes the heads, and the second one accounts for queues that were just taken over.
             let earlier = self.archiver.status().current_at;
@@ -226,21 +246,24 @@ impl RestorePoints {
                         self.cluster.catalog().queue(queue).map(|it| it.assignment.unclean).unwrap_or_default();
                     Observation { progress, completeness, unclean }
                 });
-                has_moved |= heads.update(queue, observed, clock::wall().max(steady_time));
+                has_moved |= heads.update(queue, observed, cluster_time().max(steady_time));
             }
             coverage.current_at = earlier.min(self.archiver.status().current_at);
             // Markers must not refer to pages in another bucket, because every restore would report them as lost.
             if !heads.is_empty() && !self.archiver.is_bucket_confirmed() {
                 continue;
             }
-            if std::mem::replace(&mut round, now / millis(self.round_period(started))) == round {
+            let current_round = now.as_millis() / millis(self.round_period(started));
+            if current_round == round {
                 continue;
             }
-            if std::mem::take(&mut has_moved) || applied != coverage.applied {
+            round = current_round;
+            if has_moved || applied != coverage.applied {
+                has_moved = false;
                 let catalog = self.cluster.catalog();
                 let me = Some(self.cluster.process());
                 let uncovered =
-                    leaders(&catalog).filter(|(id, (epoch, leader))| *leader == me && heads.epoch(*id) != Some(*epoch));
+                    leaders(&catalog).filter(|(id, it)| it.leader == me && heads.epoch(*id) != Some(it.epoch));
                 coverage.applied = applied;
                 coverage.first_uncovered = uncovered.map(|(id, _)| id).min();
             }
@@ -250,15 +273,17 @@ impl RestorePoints {
                 coverage.confirmed_at =
                     heads.confirm(changes.known_until, |id| Some(catalog.queue(id)?.assignment.epoch));
             }
-            if now.abs_diff(renewed) >= REWRITE_PERIOD {
-                heads.renew(self.known.lock().verdict.window.map_or(0, |(since, _)| since));
+            if distance(now, renewed) >= REWRITE_PERIOD {
+                heads.renew(self.known.lock().verdict.restorable_since());
                 renewed = now;
             }
             let history = self.membership.history();
             let written = heads.write(bucket, self.cluster.cluster_number(), coverage.author, &history).await;
             self.report(|known| {
                 known.error = written.as_ref().err().map(ToString::to_string);
-                known.own.coverage = written.map_or(known.own.coverage, |pages| Coverage { pages, ..coverage });
+                if let Ok(pages) = written {
+                    known.own.coverage = Coverage { pages, ..coverage };
+                }
             })
             .await;
         }
@@ -276,7 +301,8 @@ impl RestorePoints {
             // By then, the reports of this interval have usually arrived.
             tokio::time::sleep(2 * self.step()).await;
             let term = self.leading_term();
-            if controller.take_if(|controller| Some(controller.term()) != term).is_some() {
+            if controller.as_ref().is_some_and(|controller| Some(controller.term()) != term) {
+                controller = None;
                 self.known.lock().proof = None;
             }
             let Some(term) = term else { continue };
@@ -300,7 +326,7 @@ impl RestorePoints {
             let interval = self.archiver.settings().proof_interval;
             let retry = interval.min(PROOF_RETRY);
             let pause_after = |proof: &Proof| if proof.result.error.is_some() { retry } else { interval };
-            let is_recent = |proof: &Proof| clock::wall().abs_diff(proof.point) < millis(pause_after(proof));
+            let is_recent = |proof: &Proof| distance(cluster_time(), proof.point) < whole_millis(pause_after(proof));
             if self.known.lock().verdict.proof.as_ref().is_some_and(is_recent) {
                 continue;
             }
@@ -332,21 +358,13 @@ impl RestorePoints {
             let mut nodes: Vec<_> = alive.map(|(_, report)| report.row.clone()).collect();
             nodes.sort_by(|a, b| a.name.cmp(&b.name));
             let newest = reports.into_values().filter_map(|report| report.verdict).max_by_key(|verdict| verdict.term);
-            let (before, window, until) = {
-                let mut known = self.known.lock();
-                let before = known.verdict.window;
-                if let Some(verdict) = newest.filter(|verdict| verdict.term >= known.verdict.term) {
-                    // A new controller knows no window until a round succeeds. If it finds none then, there is none.
-                    let window = verdict.window.or_else(|| before.filter(|_| verdict.error.is_some()));
-                    let proof = verdict.proof.or_else(|| known.verdict.proof.take());
-                    known.verdict = Verdict { window, proof, ..verdict };
-                }
-                known.nodes = nodes;
-                (before, known.verdict.window, known.verdict.may_delete_until)
-            };
+            let previous_window = self.known.lock().verdict.window;
+            self.known.lock().update(nodes, newest);
+            let window = self.known.lock().verdict.window;
+            let may_delete_until = self.known.lock().verdict.may_delete_until;
             let horizon = self.known.lock().verdict.horizon();
-            self.archiver.allow_deletion(Duration::from_millis(until.saturating_sub(clock::wall())), horizon);
-            if window != before {
+            self.archiver.allow_deletion(may_delete_until.since(cluster_time()), horizon);
+            if window != previous_window {
                 saved.save(window).await;
             }
             clock::tick(self.step()).await;

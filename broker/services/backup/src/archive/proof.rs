@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use rand::seq::{IndexedRandom, SliceRandom};
 use warren_bucket::{Bucket, BucketError};
 use warren_http_client::model::{ArchiveProof, ArchivedQueue};
-use warren_membership::clock;
 use warren_replication::archive::Run;
 use warren_types::{Index, QueueId};
 
 use super::contents::QueueRequest;
 use super::marker::Marker;
 use super::plan::plan;
-use super::{ArchiveError, branches, replay, rfc3339};
+use super::{ArchiveError, branches, cluster_time, replay, rfc3339};
 
 /// A proof begins no further queue after this many queues, or this many bytes of samples and listings.
 const MAX_QUEUES: usize = 32;
@@ -100,11 +99,14 @@ async fn check_queue(
     bytes: &mut usize,
 ) -> Result<(), ArchiveError> {
     let intact = |damage: Option<String>| damage.map_or(Ok(()), |damage| Err(ArchiveError::NotRestorable(damage)));
-    let Some(head) = request.head.take() else { return intact(branches::restore(bucket, &request).await?.0.damage) };
+    let Some(head) = request.head.take() else {
+        let (past, _) = branches::restore(bucket, &request).await?;
+        return intact(past.damage);
+    };
     let mut start = replay::start(bucket, &request, &head).await;
     if matches!(start, Err(ArchiveError::NotRestorable(_))) {
         // The archive of the newest branch may begin after the point.
-        request.time = clock::wall();
+        request.time = cluster_time();
         start = replay::start(bucket, &request, &head).await;
     }
     let replay::Past { needed, damage, .. } = start?;
@@ -120,8 +122,8 @@ async fn check_queue(
     if let Some(first) = *suspect
         && let Some(run) = run_of(first)
     {
-        *bytes +=
-            bucket.read_uncached(request.queue, *run, first).await?.iter().map(|entry| entry.len()).sum::<usize>();
+        let sample = bucket.read_uncached(request.queue, *run, first).await?;
+        *bytes += sample.iter().map(|entry| entry.len()).sum::<usize>();
     }
     *suspect = None;
     Ok(())

@@ -13,13 +13,13 @@ use warren_bucket::{Bucket, BucketError};
 use warren_replication::archive::{ArchivedCheckpoint, Replay, Run};
 use warren_replication::notes::Note;
 use warren_replication::record::{self, Entry, Record};
-use warren_types::{Epoch, Index, Position, QueueId, is_ahead};
+use warren_types::{Epoch, Index, Position, QueueId, WallTime};
 
 use super::contents::QueueRequest;
-use super::cut::{Cut, has_clock_time};
+use super::cut::{Cut, has_clock_time, stamp_of};
 use super::heads::Head;
 use super::manifest::Kind;
-use super::{ArchiveError, CLOCK_MARGIN, rfc3339, unless_lost};
+use super::{ArchiveError, CLOCK_MARGIN, is_ahead, rfc3339, unless_lost};
 
 /// The size of one read, in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -99,7 +99,7 @@ pub(super) struct Past {
     /// The runs of the replayed branch.
     pub(super) runs: Vec<Run>,
     /// The latest time of the replayed entries, up to the requested one. That of the state may be postdated.
-    pub(super) time: u64,
+    pub(super) time: WallTime,
     /// No earlier entry has a live message.
     pub(super) needed: Index,
     pub(super) ending: Ending,
@@ -122,15 +122,16 @@ impl Past {
     }
 
     fn of_checkpoint(replay: Replay, checkpoint: ArchivedCheckpoint) -> Self {
-        let time = replay.state().time().min(checkpoint.time);
+        let time = WallTime::from_millis(replay.state().time()).min(checkpoint_time(&checkpoint));
         Self { replay, time, needed: checkpoint.needed, ..Self::default() }
     }
 
     /// Applies an entry of the state at `time`. Its settles and positions apply only if it is before the margin.
-    fn apply(&mut self, mut entry: Entry, time: u64, is_before_margin: bool) {
-        if entry.time <= time {
+    fn apply(&mut self, mut entry: Entry, time: WallTime, is_before_margin: bool) {
+        let stamp = stamp_of(&entry);
+        if stamp <= time {
             // Copied messages keep their original times, so an entry may be later than it says.
-            self.time = self.time.max(entry.time);
+            self.time = self.time.max(stamp);
         }
         if !is_before_margin {
             let is_position = |record: &Record| matches!(record, Record::Note(Note::Position { .. }));
@@ -175,7 +176,7 @@ async fn advance(
     let mut cut: Option<Cut> = None;
     let mut needs_checkpoint_at = None;
     let mut previous_time = past.time;
-    let settled_until = time.saturating_sub(CLOCK_MARGIN);
+    let settled_until = time.minus(CLOCK_MARGIN);
     past.ending = if last < head.end { Ending::Hole } else { Ending::Head };
     while let Some((index, entry)) = entries.next().await? {
         let damaged = |error| BucketError::Damaged(format!("entry {index} of queue {queue} ({error})"));
@@ -184,21 +185,21 @@ async fn advance(
         let mut entry = Entry::decode(&entry).map_err(damaged)?;
         let merged_change = entry.changed_at().filter(|_| entry.is_merged());
         entry.time = merged_change.unwrap_or(entry.time);
+        let stamp = stamp_of(&entry);
         // A cut would take backdated entries for earlier ones, so the replay then ends at the first later entry.
-        if cut.is_none() && clock.backdated.is_empty() && past.time.max(entry.time) > settled_until {
-            cut = Some(Cut::find(bucket, queue, &head.runs, (index, last), time, clock).await?);
+        if cut.is_none() && clock.backdated.is_empty() && past.time.max(stamp) > settled_until {
+            cut = Some(Cut::find(bucket, queue, &head.runs, index, last, time, clock).await?);
         }
-        let is_backdated =
-            clock.may_be_backdated(entry.time) && is_ahead(past.time, entry.time) && has_clock_time(&entry);
-        if is_backdated || entry.time > time && cut.is_none_or(|cut| index > cut.published) {
+        let is_backdated = clock.may_be_backdated(stamp) && is_ahead(past.time, stamp) && has_clock_time(&entry);
+        if is_backdated || stamp > time && cut.is_none_or(|cut| index > cut.published) {
             // If the log does not show the correction of a known clock error, this entry may be from before it.
-            let highest = past.replay.state().time();
-            let has_fallen = is_ahead(highest, previous_time.min(entry.time))
+            let highest = WallTime::from_millis(past.replay.state().time());
+            let has_fallen = is_ahead(highest, previous_time.min(stamp))
                 && clock.postdated.len() == 1
                 && clock.may_be_postdated(highest);
             let follows_correction =
                 clock.corrected_above.is_some_and(|it| it < previous_time && previous_time <= time);
-            let is_uncertain = clock.may_be_postdated(entry.time) && !has_fallen && !follows_correction;
+            let is_uncertain = clock.may_be_postdated(stamp) && !has_fallen && !follows_correction;
             past.ending = if is_uncertain && !entry.is_unclean_start() {
                 Ending::UncertainTime
             } else {
@@ -211,8 +212,8 @@ async fn advance(
             past.ending = Ending::Hole;
             break;
         }
-        previous_time = entry.time;
-        let is_before_margin = cut.map_or(past.time.max(entry.time) <= settled_until, |cut| index <= cut.settled);
+        previous_time = stamp;
+        let is_before_margin = cut.map_or(past.time.max(stamp) <= settled_until, |cut| index <= cut.settled);
         past.apply(entry, time, is_before_margin);
     }
     if clock.may_be_backdated(past.time) {
@@ -240,17 +241,18 @@ async fn start_from(
     earliest: Index,
 ) -> Result<Past, ArchiveError> {
     let &QueueRequest { cluster, queue, time, .. } = request;
-    if head.end == Index(0) && head.checkpoint.is_none_or(|checkpoint| checkpoint.time > time) {
+    if head.end == Index(0) && head.checkpoint.is_none_or(|checkpoint| checkpoint_time(&checkpoint) > time) {
         return Ok(Past::default());
     }
     let mut keys = checkpoints(bucket, cluster, queue, head).await?;
-    keys.retain(|key| !request.clock.may_be_backdated(key.checkpoint.time));
+    keys.retain(|key| !request.clock.may_be_backdated(checkpoint_time(&key.checkpoint)));
     // A replay cannot cross a gap, so it must start after the last one before the time.
-    let passed = keys.iter().map(|key| key.checkpoint).filter(|it| it.time <= time).map(|it| it.at.index).max();
+    let passed =
+        keys.iter().map(|key| key.checkpoint).filter(|it| checkpoint_time(it) <= time).map(|it| it.at.index).max();
     let is_connected = |from| from >= earliest && reach(head, from) >= passed.unwrap_or(Index(1)).min(head.end);
     keys.retain(|key| is_connected(key.checkpoint.at.index));
     let (mut before, mut after): (Vec<_>, Vec<_>) =
-        keys.into_iter().partition(|key| key.checkpoint.time <= time.saturating_sub(CLOCK_MARGIN));
+        keys.into_iter().partition(|key| checkpoint_time(&key.checkpoint) <= time.minus(CLOCK_MARGIN));
     before.sort_by_key(|key| Reverse(key.checkpoint.at));
     after.sort_by_key(|key| key.checkpoint.at);
     let mut reason = None;
@@ -267,7 +269,7 @@ async fn start_from(
         if past.time <= time {
             return Ok(Past { damage: reason, ..past });
         }
-        reason.get_or_insert_with(|| format!("its archive begins at {}", rfc3339(key.checkpoint.time)));
+        reason.get_or_insert_with(|| format!("its archive begins at {}", rfc3339(checkpoint_time(&key.checkpoint))));
     }
     Err(ArchiveError::NotRestorable(reason.unwrap_or_else(|| "the bucket has no checkpoint of it".to_owned())))
 }
@@ -292,6 +294,10 @@ async fn checkpoints(
         }
     }
     Ok(keys)
+}
+
+fn checkpoint_time(checkpoint: &ArchivedCheckpoint) -> WallTime {
+    WallTime::from_millis(checkpoint.time)
 }
 
 async fn load(bucket: &Bucket, key: &CheckpointKey) -> Result<Past, BucketError> {

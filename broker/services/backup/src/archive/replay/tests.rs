@@ -33,6 +33,10 @@ enum Step {
 /// Entries with their timestamps in seconds.
 type Log<'a> = &'a [(u64, Step)];
 
+fn ms(millis: u64) -> WallTime {
+    WallTime::from_millis(millis)
+}
+
 fn encode(log: Log<'_>) -> Vec<Bytes> {
     let mut entries = Vec::new();
     let mut offset = 0;
@@ -84,7 +88,7 @@ async fn upload(bucket: &Bucket, epoch: u64, log: Log<'_>, per_object: usize) ->
 type Restored = (Vec<u64>, Option<Gap>);
 
 async fn restore_heads(bucket: &Bucket, heads: &[Head], seconds: u64, clock: ClockErrors) -> Restored {
-    let time = seconds * 1_000;
+    let time = ms(seconds * 1_000);
     let request = json!({
         "cluster": 1, "queue": QUEUE, "kind": Kind::Stream, "head": heads[0], "branches": Branches::at(time, heads),
         "time": time, "complete_at": time, "clock": clock,
@@ -114,15 +118,16 @@ async fn each_time_is_restored_from_the_branch_that_was_current() {
         let first = upload(&bucket, 1, &[(10, Publish), (20, Publish), (30, Publish)], 2).await;
         let second = upload(&bucket, 2, &[(60, start(2)), (70, Publish)], 2).await;
         let third = upload(&bucket, 3, &[(10, Publish), (20, Publish), (100, start(3)), (101, Ack(0))], 2).await;
-        let heads = [third, Head { lacks_after: Some(80_000), ..second }, Head { lacks_after: Some(40_000), ..first }];
+        let heads =
+            [third, Head { lacks_after: Some(ms(80_000)), ..second }, Head { lacks_after: Some(ms(40_000)), ..first }];
         let at = async |seconds| restore_heads(&bucket, &heads, seconds, ClockErrors::default()).await;
         let gap = |from| Some(Gap { from, cause: Cause::Discarded });
         assert_eq!(at(15).await, (vec![0], None));
         assert_eq!(at(25).await, (vec![0, 1], None));
         assert_eq!(at(40).await, (vec![0, 1, 2], None));
-        assert_eq!(at(50).await, (vec![0, 1, 2], gap(40_000)));
+        assert_eq!(at(50).await, (vec![0, 1, 2], gap(ms(40_000))));
         assert_eq!(at(65).await, (vec![], None));
-        assert_eq!(at(90).await, (vec![0], gap(80_000)));
+        assert_eq!(at(90).await, (vec![0], gap(ms(80_000))));
         assert_eq!(at(110).await, (vec![1], None));
     }
 }
@@ -132,7 +137,7 @@ async fn a_replay_that_no_checkpoint_takes_past_a_merged_entry_keeps_the_earlier
     let log = [(10, Publish), (20, Publish), (60, Merged(Some(40))), (70, Publish)];
     assert_restores(&log, 15, &[0]).await;
     assert_restores(&log, 30, &[0, 1]).await;
-    let gap = Some(Gap { from: 20_000, cause: Cause::NotUploaded });
+    let gap = Some(Gap { from: ms(20_000), cause: Cause::NotUploaded });
     for seconds in [50, 90] {
         assert_eq!(restore(&log, 2, seconds, ClockErrors::default()).await, (vec![0, 1], gap));
     }
@@ -143,11 +148,11 @@ async fn the_head_from_before_a_gap_shows_how_long_the_queue_was_idle() {
     let bucket = Bucket::in_memory();
     let whole = upload(&bucket, 1, &[(10, Publish), (50, Publish), (60, Publish)], 1).await;
     let run = |index| Run { first: Index(index), last: Index(index), ..whole.runs[0] };
-    let before = Head { runs: vec![run(1)], end: Index(1), lacks_after: Some(40_000), ..whole.clone() };
+    let before = Head { runs: vec![run(1)], end: Index(1), lacks_after: Some(ms(40_000)), ..whole.clone() };
     let heads = [Head { runs: vec![run(1), run(3)], ..whole.clone() }, before];
     let at = async |seconds| restore_heads(&bucket, &heads, seconds, ClockErrors::default()).await;
     assert_eq!(at(30).await, (vec![0], None));
-    assert_eq!(at(45).await, (vec![0], Some(Gap { from: 10_000, cause: Cause::NotUploaded })));
+    assert_eq!(at(45).await, (vec![0], Some(Gap { from: ms(10_000), cause: Cause::NotUploaded })));
 }
 
 #[tokio::test]
@@ -161,20 +166,20 @@ async fn a_merged_run_without_changes_is_no_gap() {
 async fn a_time_before_a_stream_was_uploaded_again_is_restored_from_the_earlier_upload() {
     let bucket = Bucket::in_memory();
     let earlier = upload(&bucket, 1, &[(10, Publish), (20, Publish), (30, Publish)], 2).await;
-    let earlier = Head { lacks_after: Some(40_000), ..earlier };
+    let earlier = Head { lacks_after: Some(ms(40_000)), ..earlier };
     let again = upload(&bucket, 2, &[(10, Publish), (20, Removed), (30, Publish), (60, Publish)], 2).await;
     let heads = [Head { epoch: earlier.epoch, ..again }, earlier];
     let at = async |heads, seconds| restore_heads(&bucket, heads, seconds, ClockErrors::default()).await;
     assert_eq!(at(&heads, 25).await, (vec![0, 1], None));
     assert_eq!(at(&heads, 35).await, (vec![0, 1, 2], None));
-    assert_eq!(at(&heads, 50).await.1.unwrap().from, 40_000);
+    assert_eq!(at(&heads, 50).await.1.unwrap().from, ms(40_000));
     // The later upload alone lacks a record that was current at that time.
-    assert_eq!(at(&heads[..1], 35).await, (vec![0], Some(Gap { from: 10_000, cause: Cause::NotUploaded })));
+    assert_eq!(at(&heads[..1], 35).await, (vec![0], Some(Gap { from: ms(10_000), cause: Cause::NotUploaded })));
 }
 
 #[tokio::test]
 async fn a_backdated_settle_does_not_apply_to_an_earlier_time() {
-    let clock = || ClockErrors { backdated: vec![20_000..=30_000], ..ClockErrors::default() };
+    let clock = || ClockErrors { backdated: vec![ms(20_000)..=ms(30_000)], ..ClockErrors::default() };
     assert_eq!(restore(&[(80, Publish), (25, Ack(0)), (120, Publish)], 1, 90, clock()).await, (vec![0], None));
     let (_, gap) = restore(&[(10, Publish), (25, Ack(0))], 1, 90, clock()).await;
     assert_eq!(gap.unwrap().cause, Cause::Clock);
@@ -211,37 +216,43 @@ async fn postdated_entries_that_may_precede_the_time_only_add_messages() {
 
 #[tokio::test]
 async fn a_postdated_settle_applies_if_its_error_ended_before_the_margin() {
-    let clock =
-        |at| ClockErrors { postdated: vec![100_000..=120_000], corrected_at: Some(at), ..ClockErrors::default() };
+    let clock = |at| ClockErrors {
+        postdated: vec![ms(100_000)..=ms(120_000)],
+        corrected_at: Some(at),
+        ..ClockErrors::default()
+    };
     let log = [(10, Publish), (110, Ack(0)), (48, Publish)];
-    assert_eq!(restore(&log, 1, 50, clock(40_000)).await, (vec![1], None));
-    assert_eq!(restore(&log, 1, 50, clock(47_000)).await, (vec![0, 1], None));
+    assert_eq!(restore(&log, 1, 50, clock(ms(40_000))).await, (vec![1], None));
+    assert_eq!(restore(&log, 1, 50, clock(ms(47_000))).await, (vec![0, 1], None));
 }
 
 #[tokio::test]
 async fn entries_of_a_later_error_add_no_messages() {
-    let clock = ClockErrors { later: vec![100_000..=120_000], ..ClockErrors::default() };
+    let clock = ClockErrors { later: vec![ms(100_000)..=ms(120_000)], ..ClockErrors::default() };
     assert_eq!(restore(&[(10, Publish), (110, Publish), (60, Publish)], 1, 50, clock).await, (vec![0], None));
 }
 
 #[tokio::test]
 async fn a_cut_at_an_entry_that_may_be_postdated_is_reported() {
-    let until = |end| ClockErrors { postdated: vec![0..=end], ..ClockErrors::default() };
+    let until = |end| ClockErrors { postdated: vec![ms(0)..=end], ..ClockErrors::default() };
     let idle = [(10, Publish), (110, Publish)];
-    assert_eq!(restore(&idle, 1, 50, until(120_000)).await.1, Some(Gap { from: 10_000, cause: Cause::Clock }));
-    assert_eq!(restore(&idle, 1, 50, until(100_000)).await.1, None);
+    assert_eq!(restore(&idle, 1, 50, until(ms(120_000))).await.1, Some(Gap { from: ms(10_000), cause: Cause::Clock }));
+    assert_eq!(restore(&idle, 1, 50, until(ms(100_000))).await.1, None);
     let corrected = [(10, Publish), (110, Publish), (40, Publish), (60, Publish)];
-    assert_eq!(restore(&corrected, 1, 50, until(120_000)).await.1, None);
+    assert_eq!(restore(&corrected, 1, 50, until(ms(120_000))).await.1, None);
 }
 
 #[tokio::test]
 async fn a_timestamp_that_only_the_corrected_clock_has_shown_ends_the_error() {
-    let clock =
-        || ClockErrors { postdated: vec![100_000..=120_000], corrected_above: Some(35_000), ..ClockErrors::default() };
+    let clock = || ClockErrors {
+        postdated: vec![ms(100_000)..=ms(120_000)],
+        corrected_above: Some(ms(35_000)),
+        ..ClockErrors::default()
+    };
     // The log's highest timestamp is from an older error.
     let log = |last| [(90_000, Publish), (10, Publish), (last, Publish), (110, Publish)];
     assert_eq!(restore(&log(40), 1, 50, clock()).await, (vec![0, 1, 2], None));
-    assert_eq!(restore(&log(30), 1, 50, clock()).await.1, Some(Gap { from: 30_000, cause: Cause::Clock }));
+    assert_eq!(restore(&log(30), 1, 50, clock()).await.1, Some(Gap { from: ms(30_000), cause: Cause::Clock }));
 }
 
 #[tokio::test]
@@ -253,6 +264,7 @@ async fn the_original_time_of_a_copy_is_no_clock_error() {
 fn a_clock_error_before_the_checkpoint_does_not_advance_its_time() {
     let mut replay = Replay::default();
     replay.apply(&Entry::decode(&encode(&[(86_400, Publish)])[0]).unwrap());
-    let (at, needed) = Default::default();
-    assert_eq!(Past::of_checkpoint(replay, ArchivedCheckpoint { at, time: 10_000, needed }).time, 10_000);
+    let at = Position::default();
+    let needed = Index::default();
+    assert_eq!(Past::of_checkpoint(replay, ArchivedCheckpoint { at, time: 10_000, needed }).time, ms(10_000));
 }
