@@ -121,13 +121,16 @@ async fn relay<S: Store + inbox::Store + Clone>(options: &Options, store: S) -> 
     if let Some(seconds) = options.inbox_retention {
         tokio::spawn(clean_inbox(store, Duration::from_secs(seconds)));
     }
+    let max_age = Duration::from_secs(options.max_age);
     let observe = async {
         loop {
-            let (problem, health) = match outbox.health().await {
-                Ok(health) => (health.problem(Duration::from_secs(options.max_age)), Some(health)),
-                Err(error) => (Some(format!("cannot use the database: {error}")), None),
+            let current = match outbox.health().await {
+                Ok(health) => Report { problem: health.problem(max_age), health: Some(health), stats: broker.stats() },
+                Err(error) => {
+                    Report { stats: broker.stats(), ..Report::failure(format!("cannot use the database: {error}")) }
+                }
             };
-            report.send_replace(Report { problem, health, stats: broker.stats() });
+            report.send_replace(current);
             sleep(INTERVAL).await;
         }
     };
@@ -158,7 +161,8 @@ async fn open<S: Store + Clone>(
             Err(ConnectError::Connection(error)) => format!("cannot connect to the broker: {error}"),
             Err(error) => return Err(format!("--broker: {error}").into()),
         };
-        if report.send_replace(Report::failure(&problem)).problem.as_ref() != Some(&problem) {
+        let previous = report.send_replace(Report::failure(&problem));
+        if previous.problem.as_ref() != Some(&problem) {
             tracing::warn!("{problem}");
         }
         sleep(INTERVAL).await;

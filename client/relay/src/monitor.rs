@@ -35,31 +35,71 @@ impl Report {
             body["blocked-groups"] = health.blocked_groups.into();
             body["relaying"] = health.is_relay.into();
         }
-        (if self.problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(body))
+        let status = if self.problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        (status, Json(body))
     }
 
     /// Prometheus's text format.
     fn metrics(&self, outbox: &str) -> String {
         let outbox = outbox.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        let mut text = String::new();
-        let mut add = |name: &str, help: &str, samples: &[(String, f64)]| {
-            let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-            text += &format!("# HELP warren_outbox_{name} {help}\n# TYPE warren_outbox_{name} {kind}\n");
-            for (labels, value) in samples {
-                text += &format!("warren_outbox_{name}{{outbox=\"{outbox}\"{labels}}} {value}\n");
-            }
-        };
-        let one = |value: f64| [(String::new(), value)];
-        add("healthy", "Whether the health check passes.", &one(self.problem.is_none().into()));
-        add("confirmed_total", "Messages that the broker has confirmed.", &one(self.stats.confirmed as f64));
+        let mut metrics = Metrics { outbox, text: String::new() };
+        metrics.add(Kind::Gauge, "healthy", "Whether the health check passes.", self.problem.is_none().into());
+        metrics.add(
+            Kind::Counter,
+            "confirmed_total",
+            "Messages that the broker has confirmed.",
+            self.stats.confirmed as f64,
+        );
         if let Some(health) = &self.health {
-            let of = |status: Status| (format!(",status=\"{}\"", status.name()), count(health, status) as f64);
-            add("messages", "Unsent messages. Counting stops at 10,000.", &Status::ALL.map(of));
-            add("oldest_age_seconds", "The age of the oldest unsent message.", &one(health.oldest_age.as_secs_f64()));
-            add("blocked_groups", "Groups that wait behind a failed message.", &one(health.blocked_groups as f64));
-            add("relaying", "Whether this process is the one that sends.", &one(health.is_relay.into()));
+            metrics.describe(Kind::Gauge, "messages", "Unsent messages. Counting stops at 10,000.");
+            for status in Status::ALL {
+                metrics.sample("messages", Some(status), count(health, status) as f64);
+            }
+            let oldest_age = health.oldest_age.as_secs_f64();
+            metrics.add(Kind::Gauge, "oldest_age_seconds", "The age of the oldest unsent message.", oldest_age);
+            let blocked_groups = health.blocked_groups as f64;
+            metrics.add(Kind::Gauge, "blocked_groups", "Groups that wait behind a failed message.", blocked_groups);
+            metrics.add(Kind::Gauge, "relaying", "Whether this process is the one that sends.", health.is_relay.into());
         }
-        text
+        metrics.text
+    }
+}
+
+/// The type of a metric.
+#[derive(Clone, Copy)]
+enum Kind {
+    Counter,
+    Gauge,
+}
+
+/// Writes the metrics of one outbox.
+struct Metrics {
+    /// The escaped value of the label `outbox`.
+    outbox: String,
+    text: String,
+}
+
+impl Metrics {
+    /// Writes a metric that has one sample.
+    fn add(&mut self, kind: Kind, name: &str, help: &str, value: f64) {
+        self.describe(kind, name, help);
+        self.sample(name, None, value);
+    }
+
+    fn describe(&mut self, kind: Kind, name: &str, help: &str) {
+        let kind = match kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+        };
+        self.text += &format!("# HELP warren_outbox_{name} {help}\n# TYPE warren_outbox_{name} {kind}\n");
+    }
+
+    fn sample(&mut self, name: &str, status: Option<Status>, value: f64) {
+        let mut labels = format!("outbox=\"{}\"", self.outbox);
+        if let Some(status) = status {
+            labels += &format!(",status=\"{}\"", status.name());
+        }
+        self.text += &format!("warren_outbox_{name}{{{labels}}} {value}\n");
     }
 }
 

@@ -147,7 +147,11 @@ impl<S: Store> Shared<S> {
             flight.slot.mark_overdue();
             return None;
         };
-        Some(Outcome { id: flight.id.clone(), failed: result.err().map(|error| self.failed(flight, error)) })
+        let failed = match result {
+            Ok(()) => None,
+            Err(error) => Some(self.failed(flight, error)),
+        };
+        Some(Outcome { id: flight.id.clone(), failed })
     }
 
     /// Records outcomes in the database. Returns false if that fails; the messages are then sent again with the same ids.
@@ -181,7 +185,7 @@ impl<S: Store> Shared<S> {
             self.give_way();
         }
         // An outage does not count as an attempt.
-        let attempts = flight.attempts.saturating_add(i32::from(!is_outage));
+        let attempts = if is_outage { flight.attempts } else { flight.attempts.saturating_add(1) };
         let status = match error {
             RowError::Properties(_) | RowError::Send(SendError::Message(_)) => Status::GivenUp,
             _ if is_outage || attempts < self.retries.attempts => Status::Sending,

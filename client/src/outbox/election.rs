@@ -39,14 +39,15 @@ pub(super) async fn run<S: Store>(shared: &Shared<S>, mut stopped: Stopped) {
     loop {
         // Another process may be able to reach the broker and the database.
         let yields = shared.is_cut_off.swap(false, Relaxed) && shared.is_relay.load(Relaxed);
-        let is_relay = if yields {
+        let claimed = if yields {
             shared.is_relay.store(false, Relaxed);
             in_time(candidate.release()).await.map(|()| false)
         } else {
             in_time(candidate.claim()).await
         };
-        shared.observations.lock().note_election(is_relay.as_ref().err());
-        shared.is_relay.store(shared.note("cannot elect a relay", is_relay) == Some(true), Relaxed);
+        shared.observations.lock().note_election(claimed.as_ref().err());
+        let is_relay = shared.note("cannot elect a relay", claimed) == Some(true);
+        shared.is_relay.store(is_relay, Relaxed);
         if !pause(if yields { 2 * TICK } else { TICK }, &mut stopped).await {
             break;
         }
@@ -62,25 +63,28 @@ struct Candidate<'a, S> {
     /// The start of all values that this process writes, and their number.
     id: String,
     renewals: u64,
-    /// The last value that was read, and when it was first read.
-    seen: (Option<String>, Instant),
+    /// The last value that was read.
+    seen: Option<String>,
+    /// When that value was first read.
+    seen_since: Instant,
 }
 
 impl<'a, S: Store> Candidate<'a, S> {
     fn new(shared: &'a Shared<S>) -> Self {
         let name = format!("relay:{}", shared.name);
         let id = uuid::Uuid::now_v7().to_string();
-        Self { store: &shared.store, name, id, renewals: 0, seen: (None, Instant::now()) }
+        Self { store: &shared.store, name, id, renewals: 0, seen: None, seen_since: Instant::now() }
     }
 
     /// Takes or renews the lease if that is allowed, and returns whether this process holds it.
     async fn claim(&mut self) -> Result<bool, DatabaseError> {
         let lease = self.store.state(&self.name).await?;
-        if lease != self.seen.0 {
-            self.seen = (lease.clone(), Instant::now());
+        if lease != self.seen {
+            self.seen.clone_from(&lease);
+            self.seen_since = Instant::now();
         }
         let is_foreign = lease.as_ref().is_some_and(|lease| lease != FREE && !lease.starts_with(&self.id));
-        if is_foreign && self.seen.1.elapsed() < EXPIRY {
+        if is_foreign && self.seen_since.elapsed() < EXPIRY {
             return Ok(false);
         }
         self.renewals += 1;

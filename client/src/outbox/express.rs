@@ -20,23 +20,34 @@ const POLL: ExponentialBuilder = ExponentialBuilder::new()
 /// The minimum time between polls, so that a busy database gets fewer, larger queries. An isolated message is not
 /// delayed.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The minimum time after a poll that found at least this many messages. Each poll costs three queries and a sync on
-/// every replica.
-const BUSY: (usize, Duration) = (8, Duration::from_millis(25));
+/// The number of messages from which a poll counts as busy.
+const BUSY_MESSAGES: usize = 8;
+/// The minimum time after a busy poll. Each poll costs three queries and a sync on every replica.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The maximum number of messages that are polled together.
 const MAX_WAITING: usize = 1000;
+
+/// A row that this process has inserted.
+#[derive(Debug)]
+pub(super) struct Saved {
+    pub(super) number: i64,
+    /// The size of the body and the properties, in bytes.
+    pub(super) size: usize,
+}
+
+/// A saved row whose transaction is not known to have committed.
+struct Waiting {
+    size: usize,
+    since: Instant,
+}
 
 /// Runs until the outbox stops. A message is dropped from the fast path if its transaction has not committed within the
 /// grace period. If it commits later, the relay sends the message.
 ///
 /// Only row numbers and sizes are kept in memory, and messages are read from the table, because a database may reuse
 /// the number of a row that was rolled back.
-pub(super) async fn run<S: Store>(
-    shared: Arc<Shared<S>>,
-    mut saved: mpsc::Receiver<(i64, usize)>,
-    mut stopped: Stopped,
-) {
-    let mut waiting: BTreeMap<i64, (usize, Instant)> = BTreeMap::new();
+pub(super) async fn run<S: Store>(shared: Arc<Shared<S>>, mut saved: mpsc::Receiver<Saved>, mut stopped: Stopped) {
+    let mut waiting: BTreeMap<i64, Waiting> = BTreeMap::new();
     // The first number of the next poll. It passes large rows whose transactions are still open.
     let mut first = 0;
     let mut batches = JoinSet::new();
@@ -63,23 +74,26 @@ pub(super) async fn run<S: Store>(
         }
         let now = Instant::now();
         next_poll = now + MIN_POLL_INTERVAL;
-        waiting.extend(new.into_iter().map(|(number, size)| (number, (size, now))));
-        waiting.retain(|_, (_, since)| since.elapsed() < GRACE);
+        for Saved { number, size } in new {
+            waiting.insert(number, Waiting { size, since: now });
+        }
+        waiting.retain(|_, row| row.since.elapsed() < GRACE);
         // The oldest were probably rolled back.
         while waiting.len() > MAX_WAITING {
             waiting.pop_first();
         }
         let candidates = waiting.range(first..).chain(waiting.range(..first));
-        let numbers: Vec<i64> = one_batch(candidates.map(|(number, (size, _))| (*number, *size))).collect();
+        let numbers: Vec<i64> = one_batch(candidates.map(|(number, row)| (*number, row.size))).collect();
         let select = shared.store.select(shared.selection(Wanted::Untried(&numbers)));
         let Some(committed) = shared.attempt("cannot look for commits", select).await else { continue };
-        first = numbers.last().filter(|_| committed.is_empty()).map_or(0, |last| last + 1);
         if committed.is_empty() {
+            first = numbers.last().map_or(0, |last| last + 1);
             continue;
         }
+        first = 0;
         // After a full batch, more rows are waiting.
-        if (BUSY.0..MAX_BATCH as usize).contains(&committed.len()) {
-            next_poll = now + BUSY.1;
+        if (BUSY_MESSAGES..MAX_BATCH as usize).contains(&committed.len()) {
+            next_poll = now + BUSY_POLL_INTERVAL;
         }
         for row in &committed {
             waiting.remove(&row.id.number);

@@ -102,9 +102,12 @@ impl<S: Store> Groups<'_, S> {
             let page = self.page().await?;
             let sendable = sendable(&page, &self.busy, after(Duration::ZERO));
             let batch: Vec<&GroupedRow> = one_batch(sendable.iter().map(|row| (*row, row.size))).collect();
-            let last = match batch.len() < sendable.len() {
-                true => batch.last().copied(),
-                false => page.last().filter(|_| page.len() as i64 == MAX_BATCH),
+            let last = if batch.len() < sendable.len() {
+                batch.last().copied()
+            } else if page.len() as i64 == MAX_BATCH {
+                page.last()
+            } else {
+                None
             };
             let started = self.start(&batch, stopped).await;
             self.after = last.map(|row| row.group.clone()).unwrap_or_default();
@@ -150,9 +153,15 @@ impl<S: Store> Groups<'_, S> {
         for run in batch.chunk_by(|a, b| a.group == b.group) {
             let group = run[0].group.clone();
             let Some(current) = current.get(&group[..]) else { continue };
-            let unchanged = run.iter().zip(*current).take_while(|(before, now)| **before == *now);
-            // No row may overtake one that was not admitted.
-            let rows: Vec<VersionedRow> = unchanged.map_while(|(row, _)| admitted.remove(&row.number)).collect();
+            let mut rows = Vec::new();
+            for (before, now) in run.iter().zip(*current) {
+                if *before != now {
+                    break;
+                }
+                // No row may overtake one that was not admitted.
+                let Some(row) = admitted.remove(&before.number) else { break };
+                rows.push(row);
+            }
             if rows.is_empty() {
                 continue;
             }
@@ -179,12 +188,19 @@ impl<S: Store> Groups<'_, S> {
 /// The rows of a page that runs may send. A row that has failed is retried alone, so that a stuck group holds little
 /// memory.
 fn sendable<'a>(page: &'a [GroupedRow], busy: &HashSet<Vec<u8>>, now: i64) -> Vec<&'a GroupedRow> {
-    let run = |rows: &'a [GroupedRow]| match rows[0].retry_at {
-        _ if busy.contains(&rows[0].group) => &[],
-        Some(time) => &rows[..usize::from(time <= now)],
-        None => &rows[..rows.iter().take_while(|row| row.retry_at.is_none()).count()],
-    };
-    page.chunk_by(|a, b| a.group == b.group).flat_map(run).collect()
+    let mut sendable = Vec::new();
+    for rows in page.chunk_by(|a, b| a.group == b.group) {
+        let first = &rows[0];
+        if busy.contains(&first.group) {
+            continue;
+        }
+        match first.retry_at {
+            Some(time) if time <= now => sendable.push(first),
+            Some(_) => {}
+            None => sendable.extend(rows.iter().take_while(|row| row.retry_at.is_none())),
+        }
+    }
+    sendable
 }
 
 /// Sends rows one after another, until one fails or is overdue, or this process stops relaying.

@@ -51,7 +51,9 @@ impl Health {
         if parts.is_empty() && self.oldest_age <= max_age {
             return self.election_error.clone().or_else(|| self.sending_error.clone());
         }
-        parts.extend((self.blocked_groups > 0).then(|| format!("blocked groups: {}", self.blocked_groups)));
+        if self.blocked_groups > 0 {
+            parts.push(format!("blocked groups: {}", self.blocked_groups));
+        }
         let reason = self.reason.as_deref().unwrap_or("no attempt has ended yet");
         parts.push(format!("the oldest message has waited for {} s: {reason}", self.oldest_age.as_secs()));
         Some(parts.join("; "))
@@ -73,13 +75,20 @@ impl Failures {
     }
 }
 
+/// The text of an error, and the time from which its age counts.
+#[derive(Debug)]
+struct DatedError {
+    text: String,
+    since: Instant,
+}
+
 /// Observations of this process that are not stored in the table.
 #[derive(Debug, Default)]
 pub(super) struct Observations {
     /// The last error of a background task, and when it was logged.
-    error: Option<(String, Instant)>,
+    error: Option<DatedError>,
     /// The election's last error, and since when it has been failing.
-    election_error: Option<(String, Instant)>,
+    election_error: Option<DatedError>,
     /// The steps of sending whose last attempt has failed.
     failures: BTreeMap<&'static str, Failures>,
     /// For some row numbers, a time at which all rows up to that number had been inserted.
@@ -91,8 +100,9 @@ impl Observations {
     fn age(&mut self, oldest: &Row, last_number: i64) -> Duration {
         let observed = self.first_seen(oldest.number, last_number, Instant::now()).elapsed();
         let properties: serde_json::Value = serde_json::from_str(&oldest.properties).unwrap_or_default();
-        let since = |seconds| UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_secs(seconds));
-        properties["timestamp"].as_u64().map_or(observed, |seconds| since(seconds).max(observed))
+        let Some(timestamp) = properties["timestamp"].as_u64().map(Duration::from_secs) else { return observed };
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        now.saturating_sub(timestamp).max(observed)
     }
 
     /// Notes the table's range of numbers, and returns since when the first is known to exist. While a backlog drains,
@@ -109,8 +119,8 @@ impl Observations {
     }
 
     pub(super) fn note_election(&mut self, error: Option<&DatabaseError>) {
-        let since = self.election_error.take().map_or_else(Instant::now, |(_, since)| since);
-        self.election_error = error.map(|error| (format!("cannot elect a relay: {error}"), since));
+        let since = self.election_error.take().map_or_else(Instant::now, |earlier| earlier.since);
+        self.election_error = error.map(|error| DatedError { text: format!("cannot elect a relay: {error}"), since });
     }
 
     pub(super) fn note_attempt(&mut self, what: &'static str, error: Option<&DatabaseError>, now: Instant) {
@@ -127,35 +137,39 @@ impl Observations {
     }
 
     fn recent_error(&self) -> Option<&String> {
-        self.error.as_ref().filter(|(_, at)| at.elapsed() < ERROR_RETENTION).map(|(text, _)| text)
+        self.error.as_ref().filter(|error| error.since.elapsed() < ERROR_RETENTION).map(|error| &error.text)
+    }
+
+    fn lasting_election_error(&self) -> Option<&String> {
+        self.election_error.as_ref().filter(|error| error.since.elapsed() >= FAILURE_TOLERANCE).map(|error| &error.text)
     }
 }
 
 impl<S: Store> Shared<S> {
     /// Logs and remembers the error of a background task.
     pub(super) fn note<T>(&self, what: &str, result: Result<T, DatabaseError>) -> Option<T> {
-        let remember = |error| {
-            let mut observations = self.observations.lock();
-            let text = format!("{what}: {error}");
-            if observations.recent_error().is_none() {
-                tracing::warn!(outbox = self.name, "{text}");
-                observations.error = Some((text, Instant::now()));
-            }
+        let error = match result {
+            Ok(value) => return Some(value),
+            Err(error) => error,
         };
-        result.map_err(remember).ok()
+        let mut observations = self.observations.lock();
+        let text = format!("{what}: {error}");
+        if observations.recent_error().is_none() {
+            tracing::warn!(outbox = self.name, "{text}");
+            observations.error = Some(DatedError { text, since: Instant::now() });
+        }
+        None
     }
 
     pub(super) async fn health(&self) -> Result<Health, DatabaseError> {
         let summary = in_time(self.store.summary(&self.name, self.has_groups())).await?;
         let mut observations = self.observations.lock();
-        let election_error =
-            observations.election_error.clone().filter(|(_, since)| since.elapsed() >= FAILURE_TOLERANCE);
         let mut health = Health {
             counts: summary.counts,
             is_capped: summary.is_capped,
             blocked_groups: summary.blocked_groups,
             is_relay: self.is_relay.load(Relaxed),
-            election_error: election_error.map(|(text, _)| text),
+            election_error: observations.lasting_election_error().cloned(),
             ..Health::default()
         };
         let Some(oldest) = summary.oldest else {

@@ -53,6 +53,7 @@ use tokio::task::JoinHandle;
 pub(crate) use self::deadline::in_time;
 use self::deadline::{LONG_TIMEOUT, within};
 pub(crate) use self::delivery::after;
+use self::express::Saved;
 pub use self::health::Health;
 pub(crate) use self::selection::claimed;
 pub use self::selection::{Destination, Outcome, RowId, Selection, VersionedRow, Wanted};
@@ -126,7 +127,7 @@ impl<S> Clone for Outbox<S> {
 #[derive(Debug)]
 struct Inner<S> {
     shared: Arc<Shared<S>>,
-    express: mpsc::Sender<(i64, usize)>,
+    express: mpsc::Sender<Saved>,
     stop: watch::Sender<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -245,7 +246,7 @@ impl<S: Store> Outbox<S> {
         }
         let number = shared.store.insert(connection, &shared.name, &row).await.map_err(SaveError::Database)?;
         // If the fast path is full, the relay sends the message a little later.
-        let _ = self.inner.express.try_send((number, row.body.len() + row.properties.len()));
+        let _ = self.inner.express.try_send(Saved { number, size: row.body.len() + row.properties.len() });
         Ok(())
     }
 

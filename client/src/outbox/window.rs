@@ -85,12 +85,14 @@ impl Slot {
     }
 
     pub(super) fn mark_overdue(&mut self) {
-        if !std::mem::replace(&mut self.is_overdue, true) {
-            self.window.0.send_modify(|usage| {
-                usage.recent_bytes -= self.bytes;
-                *usage.overdue_bytes.entry(self.destination.clone()).or_default() += self.bytes;
-            });
+        if self.is_overdue {
+            return;
         }
+        self.is_overdue = true;
+        self.window.0.send_modify(|usage| {
+            usage.recent_bytes -= self.bytes;
+            *usage.overdue_bytes.entry(self.destination.clone()).or_default() += self.bytes;
+        });
     }
 }
 

@@ -68,7 +68,11 @@ impl<D: Dialect> inbox::Store for D {
                 return Ok(consumers);
             }
             condition = following;
-            consumers.extend(String::from_utf8(name).ok().filter(|name| name != ATTEMPTS));
+            if let Ok(name) = String::from_utf8(name)
+                && name != ATTEMPTS
+            {
+                consumers.push(name);
+            }
         }
     }
 }

@@ -55,7 +55,14 @@ fn count_columns() -> String {
 }
 
 fn counts(record: &mut Record) -> BTreeMap<Status, i64> {
-    Status::ALL.into_iter().map(|status| (status, record.integer())).filter(|(_, count)| *count > 0).collect()
+    let mut counts = BTreeMap::new();
+    for status in Status::ALL {
+        let count = record.integer();
+        if count > 0 {
+            counts.insert(status, count);
+        }
+    }
+    counts
 }
 
 /// The statement that records a failure, without a condition.

@@ -39,12 +39,16 @@ impl Schema {
     /// Reads the answer to [`Dialect::SCHEMA`].
     pub(super) fn of(answer: Answer) -> Self {
         let mut counts = answer.first();
-        let [outbox, inbox, state, column, old_trigger] = std::array::from_fn(|_| counts.integer() > 0);
+        let has_outbox = counts.integer() > 0;
+        let has_inbox = counts.integer() > 0;
+        let has_state = counts.integer() > 0;
+        let has_column = counts.integer() > 0;
+        let has_old_trigger = counts.integer() > 0;
         Self {
-            has_tables: outbox && inbox,
-            lacks_column: outbox && !column,
-            has_state: state,
-            has_old_trigger: old_trigger,
+            has_tables: has_outbox && has_inbox,
+            lacks_column: has_outbox && !has_column,
+            has_state,
+            has_old_trigger,
         }
     }
 

@@ -37,7 +37,8 @@ impl<Db: Database> Borrowed<Db> {
 
     /// Ends a request whose first record shows whether the server is read-only, and removes that record.
     pub(super) fn finish(mut self, mut answer: Answer) -> Result<Answer, DatabaseError> {
-        if answer.records.is_empty() || !matches!(answer.records.remove(0).text().as_str(), "0" | "off" | "OFF") {
+        let read_only = if answer.records.is_empty() { None } else { Some(answer.records.remove(0).text()) };
+        if !matches!(read_only.as_deref(), Some("0" | "off" | "OFF")) {
             return Err("the server is read-only: use an address that leads to the primary".into());
         }
         if let Some(mut connection) = self.0.take() {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use warren_http_client::ClientError;
 use warren_load::LoadError;
@@ -32,12 +33,12 @@ pub enum DrillError {
     #[error("interrupted")]
     Interrupted,
     /// Something that the drill needs, such as mirrors in sync, took too long.
-    #[error("timed out after {seconds} s waiting for {what}")]
+    #[error("timed out after {} s waiting for {what}", .timeout.as_secs())]
     Timeout {
         /// The condition that the drill waited for.
         what: &'static str,
         /// How long it waited.
-        seconds: u64,
+        timeout: Duration,
     },
 }
 
@@ -124,9 +125,14 @@ pub enum FaultError {
     /// This node's process is not running.
     #[error("{0} is not running")]
     NotRunning(String),
-    /// This node did not exit within this many seconds.
-    #[error("{0} did not exit within {1} s")]
-    StopTimeout(String, u64),
+    /// This node did not exit in time.
+    #[error("{node} did not exit within {} s", .timeout.as_secs())]
+    StopTimeout {
+        /// The node.
+        node: String,
+        /// How long the drill waited.
+        timeout: Duration,
+    },
     /// This node is frozen, so it cannot respond.
     #[error("{0} is frozen")]
     Frozen(String),

@@ -2,11 +2,12 @@
 //! every node shows it.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use warren_http_client::model::DRILLS;
 use warren_http_client::model::{DrillRecord, DrillRun, Mark, Watch};
+use warren_types::WallTime;
 
 use super::{DrillError, Plan, Report};
 
@@ -20,9 +21,8 @@ pub struct Journal {
     record: Mutex<DrillRecord>,
 }
 
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+fn now() -> WallTime {
+    WallTime::EPOCH.plus(UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 impl Journal {
@@ -40,7 +40,7 @@ impl Journal {
         for old in known.iter().rev().skip(MAX_RECORDS - 1) {
             std::fs::remove_file(old)?;
         }
-        let id = now();
+        let id = now().as_millis();
         let run = DrillRun {
             id,
             drill: plan.name.clone(),
@@ -56,13 +56,14 @@ impl Journal {
 
     /// Records the current step.
     pub fn log(&self, text: &str) {
-        self.change(|record| record.told.push(Mark { at: now(), what: text.to_owned() }));
+        self.change(|record| record.told.push(Mark { at: now().as_millis(), what: text.to_owned() }));
     }
 
     /// Records the counters so far. The last sample was taken just now.
     pub(super) fn record_samples(&self, watch: Watch) {
         self.change(|record| {
-            record.since = now().saturating_sub(watch.moments.last().map_or(0, |moment| moment.at));
+            let watched = watch.moments.last().map_or(Duration::ZERO, |moment| Duration::from_millis(moment.at));
+            record.since = now().minus(watched).as_millis();
             record.watch = watch;
         });
     }

@@ -1,5 +1,7 @@
 //! A policy of the cluster under test: what it can lose, and where it takes messages.
 
+use std::fmt;
+
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use warren_http_client::encode;
@@ -17,6 +19,29 @@ pub(crate) struct Policy {
     settings: Value,
 }
 
+/// The replication mode of a policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Mirror,
+    PrimaryBackup,
+    Remote,
+    MultiActive,
+    /// A mode that this release does not know, with its name.
+    Other(String),
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Mirror => "mirror",
+            Self::PrimaryBackup => "primary-backup",
+            Self::Remote => "remote",
+            Self::MultiActive => "multi-active",
+            Self::Other(name) => name,
+        })
+    }
+}
+
 fn refuse<T>(reason: String) -> Result<T, FaultError> {
     Err(FaultError::Refused(reason))
 }
@@ -31,9 +56,17 @@ impl Policy {
         }
     }
 
-    /// `mirror`, `primary-backup`, `remote` or `multi-active`.
-    pub(crate) fn mode(&self) -> &str {
-        if self.is_federated() { "remote" } else { self.settings["mode"].as_str().unwrap_or("mirror") }
+    pub(crate) fn mode(&self) -> Mode {
+        if self.is_federated() {
+            return Mode::Remote;
+        }
+        match self.settings["mode"].as_str() {
+            None | Some("mirror") => Mode::Mirror,
+            Some("primary-backup") => Mode::PrimaryBackup,
+            Some("remote") => Mode::Remote,
+            Some("multi-active") => Mode::MultiActive,
+            Some(other) => Mode::Other(other.to_owned()),
+        }
     }
 
     /// Whether the table of its replication mode has this value.

@@ -46,6 +46,20 @@ pub struct Drill {
     pub consent: Option<Consent>,
 }
 
+/// The moment at which a fault or a repair was done.
+struct Change {
+    at: Instant,
+    /// The load's counters at that time.
+    counts: Counts,
+}
+
+/// The time until all replicas were in sync.
+#[derive(Clone, Copy)]
+struct Recovery {
+    since_last_change: Duration,
+    since_first_fault: Duration,
+}
+
 /// The state of a running drill.
 struct Execution<'a, C> {
     drill: &'a Drill,
@@ -59,9 +73,8 @@ struct Execution<'a, C> {
     idle: Idle,
     log: &'a dyn Fn(&str),
     first_fault: Option<Instant>,
-    /// When the last fault or repair was done, and the counters at that time.
-    last_change: (Instant, Counts),
-    in_sync: Option<(Duration, Duration)>,
+    last_change: Change,
+    in_sync: Option<Recovery>,
     /// Messages confirmed per second.
     rates: Rates,
     /// Takeovers that may have lost messages, as reported by the cluster, by epoch.
@@ -94,12 +107,15 @@ impl Drill {
         let result = self.execute(cluster, runtime, log, journal, &mut baseline);
         // The repair comes before anything that could wait for the cluster.
         let mut failures = cluster.repair();
-        let review = baseline.map(|baseline| baseline.review(cluster, self.timeout, &self.interrupts));
-        let findings = review.transpose().unwrap_or_else(|error| {
-            failures.push(format!("the drill cannot know whether applications have lost messages: {error}"));
-            None
-        });
-        let findings = findings.unwrap_or_default();
+        let mut findings = Vec::new();
+        if let Some(baseline) = baseline {
+            match baseline.review(cluster, self.timeout, &self.interrupts) {
+                Ok(reviewed) => findings = reviewed,
+                Err(error) => {
+                    failures.push(format!("the drill cannot know whether applications have lost messages: {error}"))
+                }
+            }
+        }
         for finding in &findings {
             match finding.verdict {
                 Verdict::NoLoss => log(&finding.to_string()),
@@ -116,7 +132,9 @@ impl Drill {
             }
             Err(error) => error,
         };
-        failures.iter().for_each(|failure| log(failure));
+        for failure in &failures {
+            log(failure);
+        }
         Err(match error {
             error if error.is_interrupt() => DrillError::Interrupted,
             error if bugs.is_empty() => error,
@@ -137,8 +155,12 @@ impl Drill {
         let mut arguments = vec![("x-expires".to_owned(), Value::I32(QUEUE_EXPIRY_MS))];
         arguments.extend(containment::queue_arguments(&prefix));
         let Load { groups, partitions, .. } = self.plan.load;
-        arguments.extend(groups.map(|_| ("x-message-groups".to_owned(), Value::Bool(true))));
-        arguments.extend(partitions.map(|count| ("x-partitions".to_owned(), Value::I32(count.get().into()))));
+        if groups.is_some() {
+            arguments.push(("x-message-groups".to_owned(), Value::Bool(true)));
+        }
+        if let Some(count) = partitions {
+            arguments.push(("x-partitions".to_owned(), Value::I32(count.get().into())));
+        }
         let mut topology =
             Topology { prefix, queues: 1 + self.plan.load.extra_queues as usize, durable: true, arguments };
         cluster.prepare(&self.plan, &mut topology)?;
@@ -199,7 +221,7 @@ impl Drill {
             idle,
             log,
             first_fault: None,
-            last_change: (Instant::now(), Counts::default()),
+            last_change: Change { at: Instant::now(), counts: Counts::default() },
             in_sync: None,
             rates: Rates::default(),
             takeovers: BTreeMap::new(),
@@ -239,8 +261,8 @@ impl Drill {
         let ended = find_queue(cluster, &queue);
         report.leader = ended.as_ref().and_then(|row| row.leader.clone());
         report.epoch_after = ended.as_ref().map_or(0, |row| row.epoch);
-        report.back_in_sync_ms = in_sync.map(|(since_last_change, _)| millis(since_last_change));
-        report.back_in_sync_since_fault_ms = in_sync.map(|(_, since_fault)| millis(since_fault));
+        report.back_in_sync_ms = in_sync.map(|recovery| millis(recovery.since_last_change));
+        report.back_in_sync_since_fault_ms = in_sync.map(|recovery| millis(recovery.since_first_fault));
         report.most_memory = cluster.nodes().iter().filter_map(|(name, _)| cluster.peak_memory(name)).max();
         report.takeovers = takeovers.into_values().collect();
         report.count(&done, self.plan.load.size);
@@ -258,7 +280,7 @@ impl Drill {
         request: impl Future<Output = Result<(), LoadError>>,
     ) -> Result<(), DrillError> {
         let reply = runtime.block_on(async { tokio::time::timeout(self.timeout, request).await });
-        Ok(reply.map_err(|_| DrillError::Timeout { what, seconds: self.timeout.as_secs() })??)
+        Ok(reply.map_err(|_| DrillError::Timeout { what, timeout: self.timeout })??)
     }
 
     fn until<T>(&self, what: &'static str, mut check: impl FnMut() -> Option<T>) -> Result<T, DrillError> {
@@ -268,7 +290,7 @@ impl Drill {
                 Some(found) => return Ok(found),
                 None if self.interrupts.count() > 0 => return Err(DrillError::Interrupted),
                 None if Instant::now() > deadline => {
-                    return Err(DrillError::Timeout { what, seconds: self.timeout.as_secs() });
+                    return Err(DrillError::Timeout { what, timeout: self.timeout });
                 }
                 None => std::thread::sleep(POLL_INTERVAL),
             }
@@ -396,10 +418,15 @@ impl<C: Cluster> Execution<'_, C> {
         let from = self.roles.of(from);
         let to = self.roles.of(to);
         let mut cuts = Vec::new();
-        for (one, other) in from.iter().flat_map(|one| to.iter().map(move |other| (one, other))) {
-            if one != other {
+        for one in &from {
+            for other in &to {
+                if one == other {
+                    continue;
+                }
                 cuts.push(Fault::Cut(one.clone(), other.clone()));
-                cuts.extend((!one_way).then(|| Fault::Cut(other.clone(), one.clone())));
+                if !one_way {
+                    cuts.push(Fault::Cut(other.clone(), one.clone()));
+                }
             }
         }
         self.inject(&cuts)
@@ -411,7 +438,7 @@ impl<C: Cluster> Execution<'_, C> {
             baseline.faulted.extend(faults.iter().filter_map(Fault::node_down).map(str::to_owned));
         }
         let results = self.cluster.inject(faults);
-        self.last_change = (Instant::now(), self.load.shared.counts());
+        self.last_change = Change { at: Instant::now(), counts: self.load.shared.counts() };
         // One repair of the network may be several repairs of nodes.
         for (fault, result) in faults.iter().cycle().zip(results) {
             let evidence = match (fault, result) {
@@ -424,8 +451,12 @@ impl<C: Cluster> Execution<'_, C> {
                 (_, result) => result?,
             };
             match fault {
-                Fault::Kill(node) | Fault::Stop(node) | Fault::Fill(node) => _ = self.may_be_down.insert(node.clone()),
-                Fault::Start(node) => _ = self.may_be_down.remove(node),
+                Fault::Kill(node) | Fault::Stop(node) | Fault::Fill(node) => {
+                    self.may_be_down.insert(node.clone());
+                }
+                Fault::Start(node) => {
+                    self.may_be_down.remove(node);
+                }
                 _ => {}
             }
             (self.log)(&format!("  {evidence}"));
@@ -471,12 +502,11 @@ impl<C: Cluster> Execution<'_, C> {
             if !self.is_queue_in_sync() || !idle::are_in_sync(self.cluster, &mut others) {
                 continue;
             }
-            let since_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
-            let (last_change, counts) = &self.last_change;
-            let since_change = last_change.elapsed();
-            let rate = self.load.shared.counts().confirmed_per_second(counts);
+            let since_first_fault = self.first_fault.map_or(Duration::ZERO, |fault| fault.elapsed());
+            let since_last_change = self.last_change.at.elapsed();
+            let rate = self.load.shared.counts().confirmed_per_second(&self.last_change.counts);
             if self.has_majority(probe_timeout) && self.is_queue_in_sync() {
-                self.in_sync = Some((since_change, since_fault));
+                self.in_sync = Some(Recovery { since_last_change, since_first_fault });
                 self.rates.catching_up = Some(rate);
                 self.recorder.mark("all in sync");
                 (self.log)("all replicas are in sync");

@@ -10,9 +10,8 @@ use warren_http_client::model::{BalanceView, IncidentsView};
 use warren_local_cluster::{Node, process};
 use warren_types::plural;
 
-use super::archive::Archive;
 use super::goals::Goal;
-use super::operations::Backup;
+use super::operations::{Backlog, Backup};
 use super::run::{Run, definitions};
 use super::site::{Site, supports};
 use super::workload::{Clients, Flow, Running};
@@ -21,7 +20,11 @@ use crate::local::{PeakMemory, files, last_rebalance, memory};
 use crate::{Cluster, DrillError, Evidence, Fault, Local};
 
 /// The resources of a node, and how far each may stay above its baseline: caches, memtables and the current segment.
-const RESOURCES: [(&str, u64); 3] = [("open files", 64), ("MiB of memory", 192), ("MiB on disk", 96)];
+const RESOURCES: [Resource; 3] = [
+    Resource { unit: "open files", slack: 64 },
+    Resource { unit: "MiB of memory", slack: 192 },
+    Resource { unit: "MiB on disk", slack: 96 },
+];
 
 /// After a takeover, Kafka transactions that were open block their readers for this long.
 const ORPHAN_TIMEOUT: Duration = Duration::from_mins(2);
@@ -30,6 +33,12 @@ const DISK_ERRORS: [&str; 4] = ["restarting the node", "data directory is outdat
 
 /// The reasons for which a message may leave a queue that a flow defines.
 const REQUESTED_EXITS: [&str; 4] = ["acknowledged", "moved", "obsolete", "repeated"];
+
+struct Resource {
+    unit: &'static str,
+    /// How far its use may stay above the baseline.
+    slack: u64,
+}
 
 /// The highest use of each of the [`RESOURCES`] by any node.
 pub(super) type Usage = [u64; 3];
@@ -215,8 +224,11 @@ impl Site {
         if let Some(bug) = self.local.bugs().into_iter().next() {
             return Err(DrillError::Violation(bug));
         }
+        if self.had_faulty_disk {
+            return Ok(());
+        }
         let is_failure = |line: &&str| DISK_ERRORS.iter().any(|part| line.contains(part));
-        for node in self.nodes().iter().filter(|_| !self.had_faulty_disk) {
+        for node in self.nodes() {
             if let Some(line) = self.local.log(node).lines().find(is_failure) {
                 return Err(DrillError::Violation(format!("{}: {line}", node.name)));
             }
@@ -256,9 +268,16 @@ impl Site {
 
 impl Run<'_> {
     pub(super) fn check_safety(&self) -> Result<(), DrillError> {
-        self.sites.iter().try_for_each(|site| site.check_logs().and_then(|()| site.check_exits()))?;
-        self.sites.iter().try_for_each(|site| self.chaos.check_memory(site))?;
-        self.archive.iter().try_for_each(Archive::check)?;
+        for site in &self.sites {
+            site.check_logs()?;
+            site.check_exits()?;
+        }
+        for site in &self.sites {
+            self.chaos.check_memory(site)?;
+        }
+        if let Some(archive) = &self.archive {
+            archive.check()?;
+        }
         check_ledgers(&self.flows)
     }
 
@@ -352,8 +371,8 @@ impl Run<'_> {
     /// Repeats a switchover that a fault has interrupted, which leaves both sites passive.
     fn complete_switchover(&mut self) -> Result<(), String> {
         let is_operating = self.sites.iter_mut().any(Site::has_commands);
-        let ([east, west], Topology::Standby) = (&self.sites[..], self.schedule.topology) else { return Ok(()) };
-        if is_operating {
+        let [east, west] = &self.sites[..] else { return Ok(()) };
+        if self.schedule.topology != Topology::Standby || is_operating {
             return Ok(());
         }
         for (site, other) in [(east, west), (west, east)] {
@@ -375,7 +394,9 @@ impl Run<'_> {
         self.settle()?;
         self.await_backups()?;
         let restore = self.restore_archive()?;
-        self.flows.iter().for_each(|running| running.begin_drain());
+        for running in &self.flows {
+            running.begin_drain();
+        }
         let orphans = if self.schedule.topology == Topology::Standby { ORPHAN_TIMEOUT } else { Duration::ZERO };
         let chaos = Chaos { timeout: self.chaos.timeout + orphans, ..self.chaos.clone() };
         chaos.await_flows("all confirmed messages", &self.flows, Running::undrained)?;
@@ -393,9 +414,15 @@ impl Run<'_> {
         self.check_restore()?;
         self.chaos.eventually("resources to be released", || {
             self.sites.iter().for_each(Site::delete_queues);
-            let used = self.usage().into_iter().zip(baseline).zip(RESOURCES);
-            let mut excess = used.filter(|((now, before), (_, slack))| *now > *before + slack);
-            Ok(excess.next().map_or(Ok(()), |((now, before), (unit, _))| Err(format!("{now} {unit}, {before} before"))))
+            let usage = self.usage();
+            for (index, Resource { unit, slack }) in RESOURCES.into_iter().enumerate() {
+                let now = usage[index];
+                let before = baseline[index];
+                if now > before + slack {
+                    return Ok(Err(format!("{now} {unit}, {before} before")));
+                }
+            }
+            Ok(Ok(()))
         })?;
         for site in &mut self.sites {
             if let Some(PeakMemory { bytes, node }) = site.local.highest_memory() {
@@ -410,12 +437,12 @@ impl Run<'_> {
     fn check_restore(&mut self) -> Result<(), DrillError> {
         self.backups.retain_mut(Backup::is_complete);
         let Some(mut backup) = self.backups.pop() else { return Ok(()) };
-        let restored = |(index, mut ledger): (usize, super::ledger::Ledger)| {
-            let original = &self.flows[index];
+        let mut flows = Vec::new();
+        for Backlog { flow, mut ledger } in std::mem::take(&mut backup.backlogs) {
+            let original = &self.flows[flow];
             ledger.extend_to(original.ledger.lock().published());
-            Running::new(original.flow.clone(), ledger)
-        };
-        let flows: Vec<Arc<Running>> = std::mem::take(&mut backup.ledgers).into_iter().map(restored).collect();
+            flows.push(Running::new(original.flow.clone(), ledger));
+        }
         let site = self.chaos.restore_target(flows.iter().map(|it| &it.flow), &[])?;
         let directory = backup.directory.to_string_lossy();
         let mut clients = Clients::new(&self.chaos.runtime, 0);

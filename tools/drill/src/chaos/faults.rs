@@ -79,12 +79,15 @@ impl Run<'_> {
         if Action::BUCKET_FAULTS.contains(&step.action) && self.archive.is_none() {
             return Some(NO_ARCHIVES.to_owned());
         }
-        let missing = self.missing.iter().find(|(facility, _)| Some(*facility) == step.facility());
+        if let Some((_, reason)) = self.missing.iter().find(|(facility, _)| Some(*facility) == step.facility()) {
+            return Some(reason.clone());
+        }
         let site = &self.sites[step.site];
         let is_earlier = site.local.program(&site.node(step.node).name) != self.chaos.program;
-        missing
-            .map(|(_, reason)| reason.clone())
-            .or_else(|| (step.action == Action::JumpClock && is_earlier).then(|| FIXED_CLOCK.to_owned()))
+        if step.action == Action::JumpClock && is_earlier {
+            return Some(FIXED_CLOCK.to_owned());
+        }
+        None
     }
 
     pub(super) fn cut_sites(&mut self) -> Result<bool, DrillError> {
@@ -111,9 +114,11 @@ impl Run<'_> {
         // If all nodes crash, no running leader knows what the damaged node had.
         let crashed = if step.choice.is_multiple_of(2) { site.names() } else { vec![node.clone()] };
         site.kill(&crashed)?;
-        let has_applied = match site
-            .inject(&[damage.map_or(Fault::Wipe(node.clone()), |it| Fault::Damage(node.clone(), it, seed))])
-        {
+        let fault = match damage {
+            Some(damage) => Fault::Damage(node.clone(), damage, seed),
+            None => Fault::Wipe(node.clone()),
+        };
+        let has_applied = match site.inject(&[fault]) {
             Err(error @ FaultError::NothingToDamage(..)) => {
                 (site.say)(&format!("          {error}"));
                 false

@@ -38,7 +38,9 @@ impl Run<'_> {
             if round > 0 {
                 site.kill(&restored)?;
             }
-            restored.iter().try_for_each(|name| site.start_first(name).map(drop))?;
+            for name in &restored {
+                site.start_first(name)?;
+            }
             chaos.eventually("the restored nodes", || {
                 // Until they have registered, the intact node would make them notice their rollback instead.
                 let serves = |nth| site.client(step.node + nth).get::<IgnoredAny>("/health", &[]).map(drop);
@@ -50,14 +52,16 @@ impl Run<'_> {
         site.start_first(&intact)?;
         chaos.eventually("the intact node to refuse the restored ones", || {
             let has_refused = site.local.log(site.node(step.node)).matches(REFUSAL).count() > refusals;
-            Ok(has_refused.then_some(()).ok_or_else(|| "its log has no refusal".to_owned()))
+            Ok(if has_refused { Ok(()) } else { Err("its log has no refusal".to_owned()) })
         })?;
         let fault = format!("restore {}", restored.join(" and "));
         let observed = format!("{intact} refuses to join");
         site.record(Evidence { fault, observed });
         site.kill(&all)?;
         site.inject(&on_disks(Damage::SwapDirectory))?;
-        self.archive.iter().try_for_each(|archive| archive.remove_markers_since(forked_at))?;
+        if let Some(archive) = &self.archive {
+            archive.remove_markers_since(forked_at)?;
+        }
         self.settle()?;
         Ok(true)
     }

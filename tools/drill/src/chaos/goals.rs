@@ -73,7 +73,8 @@ impl Goal {
                     return Ok((true, "the policy has no queues to move".to_owned()));
                 };
                 // With automatic failback, the leader returns before it can be observed.
-                let has_returned = epoch.replace(queue.epoch).is_some_and(|before| queue.epoch >= before + 2);
+                let has_returned = epoch.is_some_and(|before| queue.epoch >= before + 2);
+                *epoch = Some(queue.epoch);
                 let leader = queue.leader.as_deref().unwrap_or("no node");
                 (leader == node || has_returned, format!("{leader} leads {} in epoch {}", queue.name, queue.epoch))
             }
@@ -138,7 +139,9 @@ impl Site {
                 (false, mut observed) => {
                     let command = command.clone();
                     let arguments: Vec<&str> = command.iter().map(String::as_str).collect();
-                    if let Some(Err(error)) = (!arguments.is_empty()).then(|| self.run(&arguments)) {
+                    if !arguments.is_empty()
+                        && let Err(error) = self.run(&arguments)
+                    {
                         observed = format!("{observed} ({error})");
                     }
                     return Err(FaultError::NoEffect { fault, observed }.to_string());

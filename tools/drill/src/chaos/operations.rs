@@ -34,8 +34,14 @@ const MANIFEST: &str = "backup.json";
 pub(super) struct Backup {
     pub(super) command: Child,
     pub(super) directory: PathBuf,
-    /// The ledgers of the flows with a backlog when it began, by the flows' index.
-    pub(super) ledgers: Vec<(usize, Ledger)>,
+    pub(super) backlogs: Vec<Backlog>,
+}
+
+/// A flow with a backlog, as it was when a backup began.
+pub(super) struct Backlog {
+    /// The flow's index in the run.
+    pub(super) flow: usize,
+    pub(super) ledger: Ledger,
 }
 
 impl Backup {
@@ -48,7 +54,8 @@ impl Backup {
 
 impl Drop for Backup {
     fn drop(&mut self) {
-        let _ = (self.command.kill(), self.command.wait());
+        let _ = self.command.kill();
+        let _ = self.command.wait();
     }
 }
 
@@ -202,16 +209,21 @@ impl Run<'_> {
     /// Starts a backup of the first site.
     pub(super) fn back_up(&mut self, node: usize) -> Result<bool, DrillError> {
         // A standby lags, so its backup may lack confirmed messages.
-        let role = || self.sites[0].client(node).get::<Value>("/api/standby", &[]);
-        let is_active = || self.schedule.topology != Topology::Standby || role().is_ok_and(|it| it["role"] == "active");
-        if !is_active() {
-            return Ok(false);
+        if self.schedule.topology == Topology::Standby {
+            let view = self.sites[0].client(node).get::<Value>("/api/standby", &[]);
+            if !view.is_ok_and(|view| view["role"] == "active") {
+                return Ok(false);
+            }
         }
         let directory = self.sites[0].directory().join(format!("backup-{}", self.backups.len() + 1));
-        let with_backlog = self.flows.iter().enumerate().filter(|(_, running)| running.flow.name.starts_with("idle"));
-        let ledgers = with_backlog.map(|(index, running)| (index, running.ledger.lock().snapshot())).collect();
+        let mut backlogs = Vec::new();
+        for (flow, running) in self.flows.iter().enumerate() {
+            if running.flow.name.starts_with("idle") {
+                backlogs.push(Backlog { flow, ledger: running.ledger.lock().snapshot() });
+            }
+        }
         let command = self.sites[0].spawn(node, &["backup", &directory.to_string_lossy()])?;
-        self.backups.push(Backup { command, directory, ledgers });
+        self.backups.push(Backup { command, directory, backlogs });
         Ok(true)
     }
 

@@ -13,7 +13,7 @@ use super::Topology;
 use super::run::Run;
 use super::schedule::{Action, Step};
 use super::site::Site;
-use super::workload::{PROBE, probe};
+use super::workload::{PROBE, Probed, probe};
 use crate::cluster::{find_queue, is_in_sync};
 use crate::local::Facility;
 use crate::{Cluster, DrillError, Evidence, Fault, FaultError, Traffic};
@@ -52,9 +52,52 @@ const KINDS: [Kind; 11] = [
 ];
 /// The kinds that leave a node reachable.
 const SLOWNESS: [Kind; 2] = [Kind::SlowDisk, Kind::SlowLink];
-const ROLES: [&str; 3] = ["the leader", "a mirror", "the catalog leader"];
+const ROLES: [Role; 3] = [Role::Leader, Role::Mirror, Role::CatalogLeader];
 /// The number of combinations of a kind and a role. A step's `choice` selects one.
 pub(super) const CASES: usize = KINDS.len() * ROLES.len();
+
+/// The role of the node that gets a partial failure.
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Leader,
+    Mirror,
+    CatalogLeader,
+}
+
+impl Role {
+    const fn describe(self) -> &'static str {
+        match self {
+            Self::Leader => "the leader",
+            Self::Mirror => "a mirror",
+            Self::CatalogLeader => "the catalog leader",
+        }
+    }
+}
+
+/// The nodes that lead and mirror the probe queue, and that lead the catalog.
+pub(super) struct ProbeRoles {
+    leader: String,
+    pub(super) mirror: String,
+    catalog_leader: String,
+}
+
+impl ProbeRoles {
+    fn into_node(self, role: Role) -> String {
+        match role {
+            Role::Leader => self.leader,
+            Role::Mirror => self.mirror,
+            Role::CatalogLeader => self.catalog_leader,
+        }
+    }
+}
+
+/// The faults that make up a partial failure.
+struct Impairment {
+    faults: Vec<Fault>,
+    repair: Fault,
+    /// The nodes that the faults concern.
+    affected: Vec<String>,
+}
 
 impl Kind {
     /// The kind that a step's `choice` selects.
@@ -76,12 +119,12 @@ impl Kind {
         }
     }
 
-    /// The faults, their repair, and the nodes that they concern.
-    fn faults(self, node: String, others: &[String]) -> (Vec<Fault>, Fault, Vec<String>) {
+    fn impairment(self, node: String, others: &[String]) -> Impairment {
         let mut affected = vec![node.clone()];
         let faults = match self {
             Self::SlowDisk => {
-                return (vec![Fault::SlowDisk(node.clone(), DELAY)], Fault::SlowDisk(node, Duration::ZERO), affected);
+                let faults = vec![Fault::SlowDisk(node.clone(), DELAY)];
+                return Impairment { faults, repair: Fault::SlowDisk(node, Duration::ZERO), affected };
             }
             Self::SlowLink => vec![Fault::Slow(node, DELAY, 0)],
             Self::LossyLink => vec![Fault::Lose(node, LOSS_PERCENT)],
@@ -89,11 +132,14 @@ impl Kind {
             Self::Cut { peer, is_one_way } => {
                 let peer = others[peer % others.len()].clone();
                 affected.push(peer.clone());
-                let back = (!is_one_way).then(|| Fault::Cut(peer.clone(), node.clone()));
-                std::iter::once(Fault::Cut(node, peer)).chain(back).collect()
+                let mut cuts = vec![Fault::Cut(node.clone(), peer.clone())];
+                if !is_one_way {
+                    cuts.push(Fault::Cut(peer, node));
+                }
+                cuts
             }
         };
-        (faults, Fault::Heal, affected)
+        Impairment { faults, repair: Fault::Heal, affected }
     }
 
     /// The words of which `warren status` must have one.
@@ -116,6 +162,11 @@ pub(super) struct Service {
     done: Instant,
 }
 
+/// Formats a time in milliseconds, with one decimal.
+fn in_millis(time: Duration) -> String {
+    format!("{:.1} ms", time.as_secs_f64() * 1000.0)
+}
+
 impl Site {
     /// The nodes that serve clients.
     pub(super) fn data_nodes(&self) -> Vec<(String, Uri)> {
@@ -125,19 +176,19 @@ impl Site {
     /// Injects a partial failure until the next repair. Returns its description and the nodes that it concerns.
     pub(super) fn impair(&mut self, kind: Kind, node: &str) -> Result<(String, Vec<String>), FaultError> {
         let others: Vec<String> = self.names().into_iter().filter(|other| other != node).collect();
-        let (faults, repair, affected) = kind.faults(node.to_owned(), &others);
+        let Impairment { faults, repair, affected } = kind.impairment(node.to_owned(), &others);
         self.inject_until(&faults, repair)?;
         Ok((faults[0].to_string(), affected))
     }
 
-    /// Declares the probe queue, and returns the nodes in the order of the [`ROLES`].
-    pub(super) fn probe_roles(&self) -> Result<[String; 3], String> {
+    /// Declares the probe queue, and returns the nodes that have the [`ROLES`].
+    pub(super) fn probe_roles(&self) -> Result<ProbeRoles, String> {
         let declare = self.client(0).put::<IgnoredAny>(&format!("/api/queues/%2F/{PROBE}"), &json!({"durable": true}));
         declare.map_err(|error| error.to_string())?;
         let row = find_queue(&self.local, PROBE).filter(is_in_sync).ok_or("it is not in sync")?;
         let catalog_leader = self.local.raft_leader(&self.node(0).name).map_err(|error| error.to_string())?;
         match (row.leader, row.mirrors.into_iter().next(), catalog_leader) {
-            (Some(leader), Some(mirror), Some(catalog_leader)) => Ok([leader, mirror, catalog_leader]),
+            (Some(leader), Some(mirror), Some(catalog_leader)) => Ok(ProbeRoles { leader, mirror, catalog_leader }),
             _ => Err("a role is vacant".to_owned()),
         }
     }
@@ -157,11 +208,12 @@ impl Run<'_> {
     pub(super) fn fail_partially(&mut self, step: &Step) -> Result<(), DrillError> {
         self.settle()?;
         let kind = Kind::of(step);
-        let role = step.choice as usize % ROLES.len();
+        let role = ROLES[step.choice as usize % ROLES.len()];
         let site = &self.sites[0];
-        let node = self.chaos.await_value("the probe queue", || site.probe_roles())?[role].clone();
-        let healthy_ms = self.await_service(&site.data_nodes(), true, ANY_SPEED)?.median.as_secs_f64() * 1000.0;
-        let observed = format!("{node} is {}; before the fault, confirms take {healthy_ms:.1} ms", ROLES[role]);
+        let node = self.chaos.await_value("the probe queue", || site.probe_roles())?.into_node(role);
+        let healthy = self.await_service(&site.data_nodes(), true, ANY_SPEED)?;
+        let observed =
+            format!("{node} is {}; before the fault, confirms take {}", role.describe(), in_millis(healthy.median));
         self.sites[0].record(Evidence { fault: step.action.to_string(), observed });
         self.keeping_copies_if_slow(kind, |run| run.endure(kind, &node))
     }
@@ -196,13 +248,16 @@ impl Run<'_> {
         let first = self.await_service(&served, needs_all, limit)?;
         let diagnosis = || site.diagnosis(&first.node, node, kind.causes());
         let cause = self.chaos.await_value("status to name the cause", diagnosis)?;
-        let [seconds, named] = [first.done, Instant::now()].map(|time| (time - begin).as_secs_f64());
+        let served_after = first.done - begin;
+        let named_after = begin.elapsed();
         // The roles have moved by now, which must not have ended the service.
         let later = self.await_service(&served, needs_all, limit)?;
-        let [first, later] = [first, later].map(|it| it.median.as_secs_f64() * 1000.0);
         let observed = format!(
-            "clients work after {seconds:.1} s; confirms take {first:.1} ms, later {later:.1} ms; after {named:.1} s, \
-             status reports \"{cause}\""
+            "clients work after {:.1} s; confirms take {}, later {}; after {:.1} s, status reports \"{cause}\"",
+            served_after.as_secs_f64(),
+            in_millis(first.median),
+            in_millis(later.median),
+            named_after.as_secs_f64(),
         );
         self.sites[0].record(Evidence { fault, observed });
         Ok(())
@@ -226,16 +281,22 @@ impl Run<'_> {
             let mut errors = Vec::new();
             while let Some(ended) = runtime.block_on(probes.join_next()) {
                 match ended.map_err(|error| error.to_string())? {
-                    (node, Ok((median, done))) if !needs_all => return Ok(Service { node, median, done }),
-                    (node, Ok((median, done))) => {
+                    (node, Ok(Probed { median, done })) if !needs_all => return Ok(Service { node, median, done }),
+                    (node, Ok(Probed { median, done })) => {
                         let median = slowest.map_or(median, |it| it.median.max(median));
                         slowest = Some(Service { node, median, done });
                     }
                     (node, Err(error)) => errors.push(format!("{node}: {error}")),
                 }
             }
-            slowest.filter(|_| errors.is_empty()).ok_or_else(|| errors.join("; "))
+            match slowest {
+                Some(service) if errors.is_empty() => Ok(service),
+                _ => Err(errors.join("; ")),
+            }
         });
-        result.inspect_err(|_| self.sites[0].show(&["status", "queues"]))
+        if result.is_err() {
+            self.sites[0].show(&["status", "queues"]);
+        }
+        result
     }
 }

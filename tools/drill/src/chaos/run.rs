@@ -14,7 +14,7 @@ use super::operations::{Backup, MAX_NODES};
 use super::relay::Relay;
 use super::scenarios::RETURN_DELAY;
 use super::schedule::{Action, Schedule, Step};
-use super::site::{Site, has_option, supports};
+use super::site::{Setting, Site, has_option, supports};
 use super::topology::Topology;
 use super::workload::{Clients, Flow, Running, SECOND_VHOST, Workload, between_sites, rebound, spilled};
 use super::{Chaos, disasters};
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The size of a node's disk in bytes. The image is sparse.
 const DISK_SIZE: u64 = 2 << 30;
 /// The option that makes a small backlog spill.
-const SPILLING: (&str, &str) = ("node.backlog-memory", "1KiB");
+const SPILLING: Setting = Setting { key: "node.backlog-memory", value: "1KiB" };
 /// The options that only builds with the chaos drill have.
 const RECENT_OPTIONS: [&str; 3] = ["cluster.snapshot-interval", "node.segment-size", "balancing.retain-moved"];
 /// Why the workload `archive` and its faults are skipped.
@@ -64,7 +64,9 @@ pub(super) fn definitions<'a>(flows: impl IntoIterator<Item = &'a Flow>) -> Valu
         "vhosts": [{"name": SECOND_VHOST}], "permissions": [access], "queues": [], "exchanges": [], "bindings": [],
     });
     for (section, object) in flows.into_iter().flat_map(|flow| &flow.definitions) {
-        file[section].as_array_mut().into_iter().for_each(|objects| objects.push(object.clone()));
+        if let Some(objects) = file[section].as_array_mut() {
+            objects.push(object.clone());
+        }
     }
     file
 }
@@ -157,18 +159,23 @@ impl<'a> Run<'a> {
         let is_recent = supports(&setup.program, &["drill", "chaos"]);
         let wants_archive = schedule.workloads.contains(&Workload::Archive);
         let archives = wants_archive && has_option(&setup.program, archive::INTERVAL);
-        let skipped = (wants_archive && !archives).then(|| ("archive".to_owned(), NO_ARCHIVES.to_owned()));
-        let mut archive = archives.then(|| Archive::start(&chaos.runtime)).transpose()?;
+        let mut skipped = BTreeMap::new();
+        if wants_archive && !archives {
+            skipped.insert("archive".to_owned(), NO_ARCHIVES.to_owned());
+        }
+        let mut archive = if archives { Some(Archive::start(&chaos.runtime)?) } else { None };
         setup.settings.extend(archive.iter().flat_map(Archive::settings));
         let is_known = |(key, _): &(String, String)| {
             (is_recent || !RECENT_OPTIONS.contains(&key.as_str())) && (archives || !key.starts_with("archive."))
         };
         setup.settings.extend(schedule.settings.clone().into_iter().filter(is_known));
         let spills = schedule.workloads.contains(&Workload::Idle) && has_option(&setup.program, SPILLING);
-        setup.settings.extend(spills.then(|| (SPILLING.0.to_owned(), SPILLING.1.to_owned())));
+        if spills {
+            setup.settings.push(SPILLING.to_entry());
+        }
         let has_scenario = schedule.step.iter().any(|step| Action::SCENARIOS.contains(&step.action));
         if has_scenario && has_option(&setup.program, RETURN_DELAY) {
-            setup.settings.push((RETURN_DELAY.0.to_owned(), RETURN_DELAY.1.to_owned()));
+            setup.settings.push(RETURN_DELAY.to_entry());
         }
         let site = |name: &&str| {
             let mut setup = setup.clone();
@@ -188,11 +195,15 @@ impl<'a> Run<'a> {
         let mut flows: Vec<Flow> = schedule.workloads.iter().filter(is_safe).flat_map(|it| it.flows()).collect();
         // Earlier releases route by outdated bindings, and a switchover waits for the definitions to stop changing.
         let rebinds = chaos.upgrade_from.is_none() && topology != Topology::Standby;
-        flows.extend((rebinds && schedule.workloads.contains(&Workload::Queues)).then(rebound));
+        if rebinds && schedule.workloads.contains(&Workload::Queues) {
+            flows.push(rebound());
+        }
         if topology == Topology::Sites {
             flows.extend(between_sites());
         }
-        flows.extend(spills.then(spilled));
+        if spills {
+            flows.push(spilled());
+        }
         if schedule.disasters {
             flows.clear();
         }
@@ -216,7 +227,7 @@ impl<'a> Run<'a> {
             applied: 0,
             confirmed_by_steps: 0,
             missing,
-            skipped: skipped.into_iter().collect(),
+            skipped,
         })
     }
 
@@ -229,7 +240,9 @@ impl<'a> Run<'a> {
         self.settle()?;
         let baseline = self.usage();
         self.publish_endpoints();
-        self.flows.iter().for_each(|running| self.clients.start(running));
+        for running in &self.flows {
+            self.clients.start(running);
+        }
         self.await_flows("the first confirms", |running| {
             running.ledger.lock().confirmed().next().is_none().then(|| "nothing is confirmed".to_owned())
         })?;
@@ -250,9 +263,11 @@ impl<'a> Run<'a> {
                 self.skipped.insert(step.action.to_string(), reason);
             } else if self.step(step)? {
                 tested.push(step.action);
-                self.archive.iter_mut().for_each(|archive| archive.note(step.action, self.schedule.topology));
+                if let Some(archive) = &mut self.archive {
+                    archive.note(step.action, self.schedule.topology);
+                }
                 self.applied += usize::from(!step.action.is_repair());
-                self.chaos.pause(Duration::from_millis(step.pause_ms))?;
+                self.chaos.pause(step.pause())?;
             } else {
                 (self.chaos.say)("          the step does not apply");
             }
@@ -302,7 +317,9 @@ impl<'a> Run<'a> {
 
     pub(super) fn heal(&mut self) -> Result<(), DrillError> {
         self.relay.set_cut(false);
-        self.archive.iter_mut().for_each(Archive::heal);
+        if let Some(archive) = &mut self.archive {
+            archive.heal();
+        }
         self.sites.iter_mut().try_for_each(Site::heal)
     }
 
@@ -352,7 +369,7 @@ impl<'a> Run<'a> {
                 let view: Result<SitesView, _> = self.sites[1].client(0).get("/api/sites", &[]);
                 let mut links = view.into_iter().flat_map(|view| view.sites).flat_map(|site| site.inbound);
                 let is_running = links.any(|link| link.name == "shared-exchange" && link.state == "running");
-                Ok(is_running.then_some(()).ok_or_else(|| "it is not running".to_owned()))
+                Ok(if is_running { Ok(()) } else { Err("it is not running".to_owned()) })
             })?;
         }
         Ok(())

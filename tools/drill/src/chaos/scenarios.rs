@@ -8,19 +8,31 @@ use serde_json::json;
 use super::partial::{ANY_SPEED, Kind};
 use super::run::Run;
 use super::schedule::Step;
+use super::site::Setting;
 use super::topology::{MIN_ONE, Topology};
 use super::workload::PROBE;
 use crate::cluster::find_queue;
 use crate::{DrillError, Evidence};
 
 /// The option that lets leaders return within a step.
-pub(super) const RETURN_DELAY: (&str, &str) = ("balancing.delay", "2s");
+pub(super) const RETURN_DELAY: Setting = Setting { key: "balancing.delay", value: "2s" };
 /// The mean pauses of starved nodes.
 const PAUSES: [Duration; 2] = [Duration::from_millis(800), Duration::from_millis(1600)];
 /// The number of nodes that a moving failure hits in turn. It is a majority of five.
 const MOVES: usize = 3;
-/// The milliseconds with and without a flapping failure. They are on both sides of the times to detect it and to recover.
-const FLAPS: [(u64, u64); 4] = [(1000, 500), (4000, 1000), (500, 500), (3000, 6000)];
+/// The cycles of a flapping failure. Their times are on both sides of those to detect it and to recover.
+const FLAPS: [Flap; 4] = [
+    Flap { faulty: Duration::from_secs(1), healthy: Duration::from_millis(500) },
+    Flap { faulty: Duration::from_secs(4), healthy: Duration::from_secs(1) },
+    Flap { faulty: Duration::from_millis(500), healthy: Duration::from_millis(500) },
+    Flap { faulty: Duration::from_secs(3), healthy: Duration::from_secs(6) },
+];
+
+/// A time with a failure, followed by one without it.
+struct Flap {
+    faulty: Duration,
+    healthy: Duration,
+}
 
 impl Run<'_> {
     /// Runs a scenario beside queues whose policy allows a single copy, so that only the remedies' own limits protect them.
@@ -91,11 +103,11 @@ impl Run<'_> {
         let kind = Kind::of(step);
         let node = self.sites[0].node(step.node).name.clone();
         self.keeping_copies_if_slow(kind, |run| {
-            for (faulty_ms, healthy_ms) in FLAPS {
+            for Flap { faulty, healthy } in FLAPS {
                 run.sites[0].impair(kind, &node)?;
-                run.chaos.pause(Duration::from_millis(faulty_ms))?;
+                run.chaos.pause(faulty)?;
                 run.heal()?;
-                run.chaos.pause(Duration::from_millis(healthy_ms))?;
+                run.chaos.pause(healthy)?;
             }
             run.endure(kind, &node)
         })
@@ -104,7 +116,7 @@ impl Run<'_> {
     /// Slows a mirror until it is bypassed, and kills one of the other replicas. The remaining nodes must serve.
     pub(super) fn crash_during_bypass(&mut self, step: &Step) -> Result<(), DrillError> {
         let chaos = self.chaos;
-        let [_, slow, _] = chaos.await_value("the probe queue", || self.sites[0].probe_roles())?;
+        let slow = chaos.await_value("the probe queue", || self.sites[0].probe_roles())?.mirror;
         self.keeping_copies(|run| run.endure(Kind::of(step), &slow))?;
         // A pair has no copy to spare, so its slow node must be able to take over instead.
         let is_pair = self.schedule.topology.has_witness();

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -20,8 +21,23 @@ const MAX_OPEN_FAULTS: usize = 3;
 const ARCHIVING_SEEDS: u32 = 4;
 /// The seeds that are multiples of this number add one of the [`Action::SCENARIOS`].
 const SCENARIO_SEEDS: u32 = 3;
-/// The pauses after a step in milliseconds, with their weights. The longest exceeds all timeouts between nodes.
-const PAUSES: [(u64, u32); 6] = [(0, 20), (100, 20), (400, 30), (1200, 20), (3500, 9), (35_000, 1)];
+/// The pauses after a step. The longest exceeds all timeouts between nodes.
+const PAUSES: [WeightedPause; 6] = [
+    WeightedPause { pause_ms: 0, weight: 20 },
+    WeightedPause { pause_ms: 100, weight: 20 },
+    WeightedPause { pause_ms: 400, weight: 30 },
+    WeightedPause { pause_ms: 1200, weight: 20 },
+    WeightedPause { pause_ms: 3500, weight: 9 },
+    WeightedPause { pause_ms: 35_000, weight: 1 },
+];
+/// The longest pause after a step that leaves no fault open.
+const MAX_PAUSE_WITHOUT_FAULT_MS: u64 = 1200;
+
+/// A value for [`Step::pause_ms`], and its relative frequency.
+struct WeightedPause {
+    pause_ms: u64,
+    weight: u32,
+}
 
 /// Everything that determines a run, except for timing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +67,16 @@ pub(super) struct Step {
     pub(super) node: usize,
     /// Selects the details, such as a policy or the bit to flip.
     pub(super) choice: u32,
+    /// See [`Step::pause`].
     pub(super) pause_ms: u64,
 }
 
 impl Step {
+    /// The pause that goes with the step.
+    pub(super) const fn pause(&self) -> Duration {
+        Duration::from_millis(self.pause_ms)
+    }
+
     /// The part of the nodes' environment that it needs.
     pub(super) fn facility(&self) -> Option<Facility> {
         match self.action {
@@ -268,10 +290,12 @@ impl Schedule {
         let topology = topology.unwrap_or(Topology::REDUNDANT[random.random_range(0..Topology::REDUNDANT.len())]);
         let mut subset: Vec<Workload> =
             Workload::LOCAL.into_iter().filter(|it| random.random_ratio(2, 3) || *it == Workload::Idle).collect();
-        subset.extend((seed.is_multiple_of(ARCHIVING_SEEDS) && !upgrades).then_some(Workload::Archive));
+        if seed.is_multiple_of(ARCHIVING_SEEDS) && !upgrades {
+            subset.push(Workload::Archive);
+        }
         let workloads = if workloads.is_empty() { subset } else { workloads.to_vec() };
         let archives = workloads.contains(&Workload::Archive);
-        let settings = [
+        let options = [
             ("cluster.snapshot-interval", &["10", "50", "5000"][..]),
             ("node.segment-size", &["1MiB", "4MiB", "32MiB"]),
             ("node.shards", &["1", "2", "3"]),
@@ -279,25 +303,34 @@ impl Schedule {
             ("archive.object-size", &["32KiB", "64KiB", "1MiB"]),
             ("archive.restore-window", &["1m", "7d"]),
         ];
-        let pick = |(key, values): (&str, &[&str])| Some((key.to_owned(), (*values.choose(random)?).to_owned()));
-        let settings =
-            settings.into_iter().filter(|(key, _)| archives || !key.starts_with("archive.")).filter_map(pick).collect();
+        let mut settings = BTreeMap::new();
+        for (key, values) in options {
+            if key.starts_with("archive.") && !archives {
+                continue;
+            }
+            if let Some(value) = values.choose(random) {
+                settings.insert(key.to_owned(), (*value).to_owned());
+            }
+        }
 
         let mut actions = [&Action::FAULTS[..], &Action::DAMAGE, &Action::OPERATIONS].concat();
         actions
             .retain(|it| it.fits(topology, upgrades) && (random.random() || it.is_essential() || *it == Action::Kill));
-        actions.extend(Action::BUCKET_FAULTS.into_iter().filter(|_| archives));
+        if archives {
+            actions.extend(Action::BUCKET_FAULTS);
+        }
         if seed.is_multiple_of(SCENARIO_SEEDS) && !upgrades {
             actions.extend(Action::SCENARIOS.choose(random).filter(|it| it.fits(topology, upgrades)));
         }
         let mut step = Vec::new();
         let mut open_faults = 0;
         let mut push = |action: Action, random: &mut StdRng| {
-            let pause_ms = PAUSES.choose_weighted(random, |pause| pause.1).map_or(0, |pause| pause.0);
-            let pause_ms = if action.needs_repair() { pause_ms } else { pause_ms.min(1200) };
+            let pause_ms = PAUSES.choose_weighted(random, |pause| pause.weight).map_or(0, |pause| pause.pause_ms);
+            let pause_ms = if action.needs_repair() { pause_ms } else { pause_ms.min(MAX_PAUSE_WITHOUT_FAULT_MS) };
             let site = random.random_range(0..topology.sites().len());
             let node = random.random_range(0..60);
-            step.push(Step { action, site, node, choice: random.random_range(0..1_000_000), pause_ms });
+            let choice = random.random_range(0..1_000_000);
+            step.push(Step { action, site, node, choice, pause_ms });
         };
         let while_upgrading: Vec<Action> = actions.iter().copied().filter(|it| it.suits_earlier_releases()).collect();
         actions.retain(|it| *it != Action::Upgrade);

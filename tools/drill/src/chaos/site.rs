@@ -61,13 +61,27 @@ pub(super) struct Site {
     pub(super) say: fn(&str),
 }
 
+/// A configuration option with a value.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setting {
+    pub(super) key: &'static str,
+    pub(super) value: &'static str,
+}
+
+impl Setting {
+    /// Its form in the settings of a [`Setup`](crate::local::Setup).
+    pub(super) fn to_entry(self) -> (String, String) {
+        (self.key.to_owned(), self.value.to_owned())
+    }
+}
+
 /// Whether this build of Warren has a subcommand.
 pub(super) fn supports(program: &Path, subcommand: &[&str]) -> bool {
     Command::new(program).arg("help").args(subcommand).output().is_ok_and(|output| output.status.success())
 }
 
 /// Whether this build of Warren accepts an option with this value.
-pub(super) fn has_option(program: &Path, (key, value): (&str, &str)) -> bool {
+pub(super) fn has_option(program: &Path, Setting { key, value }: Setting) -> bool {
     let shown = Command::new(program).args(["config", "show", "--set", &format!("{key}={value}")]).output();
     let section = key.split_once('.').map_or(key, |(section, _)| section);
     shown.is_ok_and(|output| {
@@ -215,7 +229,9 @@ impl Site {
     pub(super) fn stop(&mut self, nodes: &[String]) -> Result<bool, FaultError> {
         let frozen: Vec<String> =
             nodes.iter().filter(|node| self.is_open(&Fault::Thaw((*node).clone()))).cloned().collect();
-        Ok(self.kill(&frozen)? | self.end(nodes, Fault::Stop)?)
+        let has_killed = self.kill(&frozen)?;
+        let has_stopped = self.end(nodes, Fault::Stop)?;
+        Ok(has_killed || has_stopped)
     }
 
     fn end(&mut self, nodes: &[String], fault: fn(String) -> Fault) -> Result<bool, FaultError> {
@@ -338,14 +354,15 @@ impl Site {
     pub(super) fn run_on(&self, index: usize, arguments: &[&str]) -> Result<(), String> {
         let output = self.command(index, arguments).output().map_err(|error| error.to_string())?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
-        output.status.success().then_some(()).ok_or_else(|| format!("warren {}: {text}", arguments.join(" ")))
+        if output.status.success() { Ok(()) } else { Err(format!("warren {}: {text}", arguments.join(" "))) }
     }
 }
 
 impl Drop for Site {
     fn drop(&mut self) {
         for command in &mut self.commands {
-            let _ = (command.kill(), command.wait());
+            let _ = command.kill();
+            let _ = command.wait();
         }
     }
 }

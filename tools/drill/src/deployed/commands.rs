@@ -57,6 +57,19 @@ pub(super) enum Action {
 }
 
 impl Action {
+    /// The key of its command in a file.
+    pub(super) const fn key(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::Stop => "stop",
+            Self::Start => "start",
+            Self::Freeze => "freeze",
+            Self::Thaw => "thaw",
+            Self::Isolate => "isolate",
+            Self::Reconnect => "reconnect",
+        }
+    }
+
     /// The commands that a step needs.
     pub(super) const fn of(step: &Step) -> &'static [Self] {
         match step {
@@ -90,8 +103,8 @@ impl Commands {
         let commands: Self = source.extract().map_err(|problems| FaultError::Refused(list(&problems)))?;
         let invalid = |problem: String| Err(FaultError::Refused(format!("{}: {problem}", path.display())));
         for (fault, repair) in [(Action::Freeze, Action::Thaw), (Action::Isolate, Action::Reconnect)] {
-            if let ((fault, Some(_)), (repair, None)) = (commands.get(fault), commands.get(repair)) {
-                return invalid(format!("`{fault}` needs `{repair}`, which undoes it"));
+            if commands.get(fault).is_some() && commands.get(repair).is_none() {
+                return invalid(format!("`{}` needs `{}`, which undoes it", fault.key(), repair.key()));
             }
         }
         let all = [
@@ -103,35 +116,35 @@ impl Commands {
             Action::Isolate,
             Action::Reconnect,
         ];
-        for (key, arguments) in all.map(|action| commands.get(action)) {
+        for action in all {
+            let Some(arguments) = commands.get(action) else { continue };
             // A command for a fixed node would fault another one than the drill expects.
-            if arguments.is_some_and(|all| !all.iter().any(|it| it.contains("{node}") || it.contains("{host}"))) {
-                return invalid(format!("`{key}` must contain {{node}} or {{host}}"));
+            if !arguments.iter().any(|it| it.contains("{node}") || it.contains("{host}")) {
+                return invalid(format!("`{}` must contain {{node}} or {{host}}", action.key()));
             }
         }
         Ok(commands)
     }
 
-    /// The key of a command, and its arguments.
-    pub(super) fn get(&self, action: Action) -> (&'static str, Option<&[String]>) {
-        let (key, arguments) = match action {
-            Action::Kill => ("kill", &self.kill),
-            Action::Stop => ("stop", &self.stop),
-            Action::Start => ("start", &self.start),
-            Action::Freeze => ("freeze", &self.freeze),
-            Action::Thaw => ("thaw", &self.thaw),
-            Action::Isolate => ("isolate", &self.isolate),
-            Action::Reconnect => ("reconnect", &self.reconnect),
+    /// The arguments of a command, if the file has it.
+    pub(super) fn get(&self, action: Action) -> Option<&[String]> {
+        let arguments = match action {
+            Action::Kill => &self.kill,
+            Action::Stop => &self.stop,
+            Action::Start => &self.start,
+            Action::Freeze => &self.freeze,
+            Action::Thaw => &self.thaw,
+            Action::Isolate => &self.isolate,
+            Action::Reconnect => &self.reconnect,
         };
-        (key, arguments.as_deref())
+        arguments.as_deref()
     }
 
     /// The commands of a step, with their placeholders.
     pub(super) fn describe(&self, step: &Step) -> Option<String> {
-        let describe = |action: &Action| {
-            self.get(*action)
-                .1
-                .map_or_else(|| "its supervisor starts it".to_owned(), |all| format!("`{}`", all.join(" ")))
+        let describe = |action: &Action| match self.get(*action) {
+            Some(arguments) => format!("`{}`", arguments.join(" ")),
+            None => "its supervisor starts it".to_owned(),
         };
         let commands: Vec<String> = Action::of(step).iter().map(describe).collect();
         (!commands.is_empty()).then(|| commands.join(", then "))
@@ -143,13 +156,18 @@ impl Commands {
             return Err(FaultError::Refused(format!("`hosts` has '{name}', but the cluster has no such node")));
         }
         let actions = [Action::Kill, Action::Stop, Action::Freeze, Action::Isolate];
-        nodes.iter().try_for_each(|node| actions.iter().try_for_each(|action| self.expand(*action, node).map(drop)))
+        for node in nodes {
+            for action in actions {
+                self.expand(action, node)?;
+            }
+        }
+        Ok(())
     }
 
     fn expand(&self, action: Action, node: &NodeRow) -> Result<Vec<String>, FaultError> {
         let host =
             self.hosts.get(&node.name).map_or_else(|| host_of(&node.http).trim_matches(['[', ']']), String::as_str);
-        let mut arguments = self.get(action).1.unwrap_or_default().to_vec();
+        let mut arguments = self.get(action).unwrap_or_default().to_vec();
         for (placeholder, value) in [("{node}", node.name.as_str()), ("{host}", host)] {
             for argument in arguments.iter_mut().filter(|argument| argument.contains(placeholder)) {
                 if !is_plain(value) {

@@ -241,7 +241,7 @@ impl Cluster for Deployed {
     fn prepare(&mut self, plan: &Plan, topology: &mut Topology) -> Result<(), FaultError> {
         self.is_switching = plan.switches_sites();
         self.scope.check_name(&self.here, topology)?;
-        topology.arguments.push(("x-queue-type".to_owned(), self.scope.queue_type.into()));
+        topology.arguments.push(("x-queue-type".to_owned(), self.scope.queue_type().into()));
         self.topology = Some(topology.clone());
         self.create_far_end(topology)
     }

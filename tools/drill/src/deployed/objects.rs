@@ -15,6 +15,7 @@ use super::Deployed;
 use super::scope::{self, Path};
 use super::site::{Site, connect};
 use crate::evidence::Observation;
+use crate::policy::Mode;
 use crate::{Evidence, FaultError, containment};
 
 /// The pause between two attempts to remove an object.
@@ -148,7 +149,7 @@ impl Deployed {
             });
             result = result.and(self.remove_from(other, &topology)).and(has_ended.map(drop));
             // The same holds for the link of another site to this one.
-            if self.scope.mode == "multi-active" {
+            if self.scope.mode == Mode::MultiActive {
                 std::thread::sleep(RETRY);
                 result = result.and(self.remove_from(&self.here, &topology));
             }

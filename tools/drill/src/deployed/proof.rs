@@ -61,14 +61,21 @@ impl Process {
         self.previous_process.map_or(self.boot, |previous| previous.boot.saturating_add(1))
     }
 
+    /// The sum of the pauses since an earlier report; zero unless both reports have one.
+    fn paused_since(&self, earlier: &Self) -> Duration {
+        match (self.paused_ms, earlier.paused_ms) {
+            (Some(after), Some(before)) => Duration::from_millis(after.saturating_sub(before)),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Describes the fate of `before`, given that this process runs now. It is an error unless `fault` explains it.
     /// The node was known to be down for the duration `outage`.
     pub(super) fn prove(&self, fault: &Fault, before: &Self, outage: Duration) -> Result<&'static str, FaultError> {
         let is_same_disk = self.incarnation == before.incarnation;
         let end = self.previous_process.filter(|it| is_same_disk && it.boot == before.boot()).map(|it| it.end);
         let is_running = is_same_disk && self.boot() == before.boot();
-        let paused = self.paused_ms.zip(before.paused_ms).map_or(0, |(after, before)| after.saturating_sub(before));
-        let was_frozen = Duration::from_millis(paused) >= outage.max(MIN_FREEZE);
+        let was_frozen = self.paused_since(before) >= outage.max(MIN_FREEZE);
         let observed = match end {
             _ if is_running && was_frozen => "the same process had been paused, and has resumed",
             _ if is_running => "the same process has kept running",

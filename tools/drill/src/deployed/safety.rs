@@ -13,6 +13,7 @@ use super::proof::Process;
 use super::scope::Path;
 use super::site::Site;
 use crate::applications::replicas_needed;
+use crate::policy::Mode;
 use crate::{FaultError, Plan, Roles, Step, Who};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -20,11 +21,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A standby has caught up if it lacks fewer messages. Under load, it always lacks some.
 const MAX_STANDBY_LAG: u64 = 10_000;
 
-/// The categories of `/api/unwell` in which a queue lacks a replica, and the others that make a cluster degraded.
-const UNSYNCED: [(&str, &str); 3] =
-    [("down", "without a leader"), ("short", "below min-in-sync"), ("behind", "with a replica out of sync")];
-const SUSPECT: [(&str, &str); 2] =
-    [("unclean", "with an unacknowledged unclean takeover"), ("damaged", "with a damaged replica")];
+/// The categories in which a queue lacks a replica.
+const UNSYNCED: [Category; 3] = [
+    Category { key: "down", state: "without a leader" },
+    Category { key: "short", state: "below min-in-sync" },
+    Category { key: "behind", state: "with a replica out of sync" },
+];
+/// The other categories that make a cluster degraded.
+const SUSPECT: [Category; 2] = [
+    Category { key: "unclean", state: "with an unacknowledged unclean takeover" },
+    Category { key: "damaged", state: "with a damaged replica" },
+];
+
+/// A category of queues in `/api/unwell`.
+struct Category {
+    key: &'static str,
+    /// Describes its queues.
+    state: &'static str,
+}
 
 fn refuse(reason: impl Into<String>) -> Result<(), FaultError> {
     Err(FaultError::Refused(reason.into()))
@@ -34,21 +48,32 @@ fn refuse(reason: impl Into<String>) -> Result<(), FaultError> {
 fn problems(site: &Site, is_strict: bool) -> Result<Vec<String>, FaultError> {
     let view = site.view()?;
     let mut problems = Vec::new();
-    problems.extend(view.raft_leader.is_none().then(|| "the catalog has no leader".to_owned()));
+    if view.raft_leader.is_none() {
+        problems.push("the catalog has no leader".to_owned());
+    }
     for node in &view.nodes {
-        problems.extend((!node.alive).then(|| format!("{} is down", node.name)));
+        if !node.alive {
+            problems.push(format!("{} is down", node.name));
+        }
         if is_strict {
-            problems.extend(node.drained.then(|| format!("{} is drained", node.name)));
+            if node.drained {
+                problems.push(format!("{} is drained", node.name));
+            }
             problems.extend(node.alarms.iter().map(|alarm| format!("{} has an alarm: {alarm}", node.name)));
         }
     }
     let unwell: Value = site.ask(|client| client.get("/api/unwell", &[]))?;
-    for (category, state) in UNSYNCED.iter().chain(SUSPECT.iter().filter(|_| is_strict)) {
-        let count = unwell["queues"][category]["count"].as_u64().filter(|count| *count > 0);
-        problems.extend(count.map(|count| format!("{} {state}", plural(count, "queue"))));
+    let suspect: &[Category] = if is_strict { &SUSPECT } else { &[] };
+    for Category { key, state } in UNSYNCED.iter().chain(suspect) {
+        let count = unwell["queues"][key]["count"].as_u64().unwrap_or(0);
+        if count > 0 {
+            problems.push(format!("{} {state}", plural(count, "queue")));
+        }
     }
-    let links = unwell["links"].as_array().map(Vec::len).filter(|links| is_strict && *links > 0);
-    problems.extend(links.map(|links| format!("{} unable to connect", plural(links, "link"))));
+    let links = unwell["links"].as_array().map_or(0, Vec::len);
+    if is_strict && links > 0 {
+        problems.push(format!("{} unable to connect", plural(links, "link")));
+    }
     Ok(problems)
 }
 
@@ -74,14 +99,16 @@ fn await_none(
     let deadline = Instant::now() + timeout;
     loop {
         let problems = problems().unwrap_or_else(|error| vec![error.to_string()]);
-        match () {
-            () if interrupts.count() > 0 => return Err(FaultError::Interrupted),
-            () if problems.is_empty() => return Ok(()),
-            () if Instant::now() >= deadline => {
-                return refuse(format!("the cluster is degraded: {}", problems.join("; ")));
-            }
-            () => std::thread::sleep(POLL_INTERVAL),
+        if interrupts.count() > 0 {
+            return Err(FaultError::Interrupted);
         }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return refuse(format!("the cluster is degraded: {}", problems.join("; ")));
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -103,10 +130,10 @@ pub(super) fn has_caught_up(here: &Site, other: &Site) -> bool {
     check_standby(here, other).is_ok() && lag().is_some_and(|lag| lag.unknown == 0 && lag.messages < MAX_STANDBY_LAG)
 }
 
-/// The separately replicated parts of all queues, each with its number of replicas.
-fn parts(site: &Site) -> Result<Vec<(QueueRow, usize)>, FaultError> {
+/// The separately replicated parts of all queues.
+fn parts(site: &Site) -> Result<Vec<QueueRow>, FaultError> {
     let queues: Vec<QueueRow> = site.ask(|client| client.get("/api/queues", &[]))?;
-    Ok(queues.iter().flat_map(QueueRow::parts).map(|part| (part.clone(), part.mirrors.len() + 1)).collect())
+    Ok(queues.iter().flat_map(QueueRow::parts).cloned().collect())
 }
 
 impl Deployed {
@@ -141,7 +168,7 @@ impl Deployed {
     }
 
     fn check_step(&self, step: &Step) -> Result<(), FaultError> {
-        let is_pair = self.scope.mode == "primary-backup";
+        let is_pair = self.scope.mode == Mode::PrimaryBackup;
         match step {
             Step::Cut { to: Who::All, one_way: false, .. } | Step::Flap { to: Who::All, .. } => {}
             Step::Cut { .. } | Step::Flap { .. } => return refuse("commands can only cut a node off from all others"),
@@ -162,11 +189,13 @@ impl Deployed {
             }
             _ => {}
         }
-        let commands = Action::of(step).iter().filter(|action| **action != Action::Start);
-        match commands.map(|action| self.deployment.commands.get(*action)).find(|(_, arguments)| arguments.is_none()) {
-            Some((key, _)) => refuse(format!("it needs a file with the command `{key}`: give one with --commands")),
-            None => Ok(()),
+        for &action in Action::of(step) {
+            if action != Action::Start && self.deployment.commands.get(action).is_none() {
+                let key = action.key();
+                return refuse(format!("it needs a file with the command `{key}`: give one with --commands"));
+            }
         }
+        Ok(())
     }
 
     /// Checks that the catalog keeps its majority, and that every mirrored queue keeps enough replicas for confirms.
@@ -181,7 +210,11 @@ impl Deployed {
         if 2 * faulted >= voters {
             return too_many(format!("the catalog needs a majority of its {}", plural(voters, "voter")));
         }
-        for (queue, replicas) in parts(&self.here)?.into_iter().filter(|(_, replicas)| *replicas > 1) {
+        for queue in parts(&self.here)? {
+            if queue.mirrors.is_empty() {
+                continue;
+            }
+            let replicas = queue.mirrors.len() + 1;
             let needed = replicas_needed(&queue);
             if faulted + needed > replicas {
                 let QueueRow { name, vhost, .. } = queue;

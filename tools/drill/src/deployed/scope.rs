@@ -7,7 +7,7 @@ use warren_http_client::encode;
 use warren_load::Topology;
 
 use super::site::Site;
-use crate::policy::Policy;
+use crate::policy::{Mode, Policy};
 use crate::{Api, FaultError};
 
 /// The ends of the messages' path.
@@ -23,6 +23,14 @@ pub(super) enum Path {
     InboundExchange,
 }
 
+/// The kinds of objects that a drill declares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Exchange,
+    ClassicQueue,
+    QuorumQueue,
+}
+
 /// A policy, in RabbitMQ's form.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -35,10 +43,15 @@ struct Listed {
 }
 
 impl Listed {
-    /// `kind` is a value of `apply-to` that names one kind of object.
-    fn matches(&self, kind: &str, name: &str) -> bool {
-        let applies =
-            [kind, "all"].contains(&self.apply_to.as_str()) || self.apply_to == "queues" && kind != "exchanges";
+    fn matches(&self, kind: Kind, name: &str) -> bool {
+        let applies = match self.apply_to.as_str() {
+            "all" => true,
+            "queues" => kind != Kind::Exchange,
+            "exchanges" => kind == Kind::Exchange,
+            "classic_queues" => kind == Kind::ClassicQueue,
+            "quorum_queues" => kind == Kind::QuorumQueue,
+            _ => false,
+        };
         applies && Pattern::new(self.pattern.clone()).is_match(name)
     }
 }
@@ -47,12 +60,11 @@ impl Listed {
 #[derive(Debug)]
 pub(super) struct Scope {
     pub(super) policy: Option<String>,
-    /// `mirror`, `primary-backup`, `remote` or `multi-active`.
-    pub(super) mode: String,
+    pub(super) mode: Mode,
     pub(super) path: Path,
     pub(super) prefix: String,
-    /// The value of `x-queue-type`.
-    pub(super) queue_type: &'static str,
+    /// The kind of the drill's queues. It is never [`Kind::Exchange`].
+    queue_kind: Kind,
     /// Whether a shovel creates its queue wherever its URI leads.
     pub(super) link_declares_destination: bool,
     has_limits: bool,
@@ -92,56 +104,64 @@ fn literal(pattern: &str) -> String {
 impl Scope {
     pub(super) fn find(site: &Site, wanted: Option<&str>, prefix: &str) -> Result<Self, FaultError> {
         let all = policies(site, site.vhost())?;
-        let named = match wanted.map(|name| (name, all.iter().find(|policy| policy.name == name))) {
-            Some((name, None)) => return refuse(format!("there is no policy '{name}' in vhost '{}'", site.vhost())),
-            named => named.and_then(|(_, policy)| policy),
-        };
+        let named = wanted.and_then(|name| all.iter().find(|policy| policy.name == name));
+        if let Some(name) = wanted
+            && named.is_none()
+        {
+            return refuse(format!("there is no policy '{name}' in vhost '{}'", site.vhost()));
+        }
         let kind = match named.map(|policy| policy.apply_to.as_str()) {
             Some("streams") => {
                 return refuse("a drill uses a queue, but the policy applies to streams only".to_owned());
             }
-            Some(kind @ ("exchanges" | "quorum_queues")) => kind,
-            _ => "classic_queues",
+            Some("exchanges") => Kind::Exchange,
+            Some("quorum_queues") => Kind::QuorumQueue,
+            _ => Kind::ClassicQueue,
         };
         let winner = |prefix: &str| all.iter().find(|policy| policy.matches(kind, &format!("{prefix}-00000000-0")));
         let derived = named.map(|policy| format!("{}{prefix}", literal(&policy.pattern)));
         let is_won = |prefix: &String| named.is_none_or(|named| winner(prefix).is_some_and(|it| it.name == named.name));
-        let Some(prefix) = derived.into_iter().chain([prefix.to_owned()]).rev().find(is_won) else {
+        let Some(prefix) = std::iter::once(prefix.to_owned()).chain(derived).find(is_won) else {
             let name = wanted.unwrap_or_default();
             return refuse(format!(
                 "policy '{name}' would not apply to the drill's queue: choose its name with --queue-prefix"
             ));
         };
         let policy = winner(&prefix);
-        let read = policy.map(|policy| path_of(site, &policy.name, kind == "exchanges")).transpose()?;
+        let read = policy.map(|policy| path_of(site, &policy.name, kind == Kind::Exchange)).transpose()?;
         let path = read.as_ref().map_or(Path::Local, |(_, path)| *path);
         let settings = read.map(|(settings, _)| settings);
         let shovel = settings.as_ref().and_then(Policy::shovel);
         let is_limit = |key: &String| key.starts_with("max-length") || key == "message-ttl";
         Ok(Self {
             policy: policy.map(|policy| policy.name.clone()),
-            queue_type: if kind == "quorum_queues" { "quorum" } else { "classic" },
+            queue_kind: if kind == Kind::QuorumQueue { Kind::QuorumQueue } else { Kind::ClassicQueue },
             has_limits: policy.is_some_and(|policy| policy.definition.keys().any(is_limit)),
-            mode: settings.as_ref().map_or("mirror", Policy::mode).to_owned(),
+            mode: settings.as_ref().map_or(Mode::Mirror, Policy::mode),
             link_declares_destination: shovel.is_some_and(|keys| keys.get("dest-predeclared") != Some(&true.into())),
             path,
             prefix,
         })
     }
 
+    /// The value of `x-queue-type`.
+    pub(super) fn queue_type(&self) -> &'static str {
+        if self.queue_kind == Kind::QuorumQueue { "quorum" } else { "classic" }
+    }
+
     /// Checks the real names before anything is declared. A link of another policy might take the messages elsewhere.
     pub(super) fn check_name(&self, site: &Site, topology: &Topology) -> Result<(), FaultError> {
         let all = policies(site, site.vhost())?;
-        let kind = format!("{}_queues", self.queue_type);
-        let winner = |kind: &str, name: &str| all.iter().find(|policy| policy.matches(kind, name));
+        let winner = |kind: Kind, name: &str| all.iter().find(|policy| policy.matches(kind, name));
         for name in (0..topology.queues).map(|nth| topology.queue_of(nth).to_string()) {
             let is_right = match self.path {
                 Path::InboundExchange => {
-                    let of_queue = winner(&kind, &name).map(|policy| path_of(site, &policy.name, false)).transpose()?;
-                    winner("exchanges", &name).map(|it| &it.name) == self.policy.as_ref()
+                    let of_queue =
+                        winner(self.queue_kind, &name).map(|policy| path_of(site, &policy.name, false)).transpose()?;
+                    winner(Kind::Exchange, &name).map(|it| &it.name) == self.policy.as_ref()
                         && of_queue.is_none_or(|(_, path)| path == Path::Local)
                 }
-                _ => winner(&kind, &name).map(|it| &it.name) == self.policy.as_ref(),
+                _ => winner(self.queue_kind, &name).map(|it| &it.name) == self.policy.as_ref(),
             };
             if !is_right {
                 return refuse(format!("another policy applies to '{name}': choose the name with --queue-prefix"));
@@ -175,10 +195,10 @@ fn path_of(site: &Site, name: &str, is_exchange: bool) -> Result<(Policy, Path),
     let policy = Policy::read(site, site.vhost(), name)?;
     policy.check_separation(site, site.vhost(), if is_exchange { "exchange" } else { "queue" })?;
     let path = match policy.mode() {
-        "remote" | "multi-active" if is_exchange => Path::InboundExchange,
+        Mode::Remote | Mode::MultiActive if is_exchange => Path::InboundExchange,
         _ if is_exchange => return refuse(format!("policy '{name}' applies to exchanges only, and links none")),
-        "remote" if policy.is_federated() => Path::Inbound,
-        "remote" | "multi-active" => Path::Outbound,
+        Mode::Remote if policy.is_federated() => Path::Inbound,
+        Mode::Remote | Mode::MultiActive => Path::Outbound,
         _ => Path::Local,
     };
     Ok((policy, path))
@@ -194,7 +214,7 @@ pub(super) fn check_buffer(upstream: &Site, vhost: &str, exchange: &str, cluster
         policy.definition.contains_key("dead-letter-exchange") && !Pattern::new(&policy.pattern).is_match(exchange)
     };
     let applies =
-        |policy: &&Listed| ["classic_queues", "quorum_queues"].iter().any(|kind| policy.matches(kind, &buffer));
+        |policy: &&Listed| policy.matches(Kind::ClassicQueue, &buffer) || policy.matches(Kind::QuorumQueue, &buffer);
     match all.iter().filter(applies).find(dead_letters) {
         Some(Listed { name, .. }) => refuse(format!(
             "policy '{name}' at the other end would dead-letter the drill's messages from the link's buffer"

@@ -81,13 +81,29 @@ impl Login {
 pub(super) struct Site {
     login: Login,
     /// HTTP addresses, and the index of the last one that answered.
-    urls: Vec<(String, Mutex<Client>)>,
+    urls: Vec<HttpAddress>,
     current: AtomicUsize,
     /// The node that answered at each of `urls` when the site was opened.
     answerers: Vec<String>,
     members: Vec<NodeRow>,
-    /// AMQP addresses, each with its node if that is known.
-    amqp: Vec<(Option<String>, Uri)>,
+    amqp: Vec<AmqpAddress>,
+}
+
+struct HttpAddress {
+    url: String,
+    client: Mutex<Client>,
+}
+
+impl HttpAddress {
+    fn new(url: &str, login: &Login) -> Self {
+        Self { url: url.to_owned(), client: Mutex::new(login.client(url, REQUEST_TIMEOUT)) }
+    }
+}
+
+struct AmqpAddress {
+    /// The node at this address, if that is known.
+    node: Option<String>,
+    uri: Uri,
 }
 
 /// The host of `host:port`, or of a URL.
@@ -114,9 +130,11 @@ pub(super) async fn connect(uri: &Uri) -> Result<warren_amqp_client::Client, war
 impl Site {
     /// `option` starts the names of the command's options for this site.
     pub(super) fn open(address: &Address, login: &Login, option: &str) -> Result<Self, FaultError> {
-        let urls = address.nodes.iter().map(|url| (url.clone(), login.client(url, REQUEST_TIMEOUT).into())).collect();
-        let amqp =
-            address.uris.iter().map(|text| Ok((None, login.complete(text)?))).collect::<Result<_, FaultError>>()?;
+        let urls = address.nodes.iter().map(|url| HttpAddress::new(url, login)).collect();
+        let mut amqp = Vec::new();
+        for text in &address.uris {
+            amqp.push(AmqpAddress { node: None, uri: login.complete(text)? });
+        }
         let mut site = Self {
             login: login.clone(),
             urls,
@@ -126,7 +144,7 @@ impl Site {
             amqp,
         };
         let Some(given) = address.nodes.first() else { return Ok(site) };
-        let views = site.urls.iter().map(|(_, client)| client.lock().get::<ClusterView>("/api/nodes", &[]));
+        let views = site.urls.iter().map(|http| http.client.lock().get::<ClusterView>("/api/nodes", &[]));
         let views = views.collect::<Result<Vec<_>, _>>()?;
         let ids = |view: &ClusterView| view.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
         if views.iter().any(|view| ids(view) != ids(&views[0])) {
@@ -148,7 +166,7 @@ impl Site {
             let url = format!("{}://{}", if is_tls { "https" } else { "http" }, node.http);
             let view = || login.client(&url, PROBE_TIMEOUT).get::<ClusterView>("/api/nodes", &[]);
             if !address.nodes.contains(&url) && view().is_ok_and(|view| ids(&view) == ids(&views[0])) {
-                site.urls.push((url.clone(), login.client(&url, REQUEST_TIMEOUT).into()));
+                site.urls.push(HttpAddress::new(&url, login));
                 site.answerers.push(node.name.clone());
             }
         }
@@ -156,7 +174,7 @@ impl Site {
     }
 
     /// The AMQP addresses that the nodes advertise. A login that came over TLS is never sent without it.
-    fn advertised(&self, is_tls: bool, is_usable: impl Fn(&str) -> bool) -> Result<Vec<(Option<String>, Uri)>, String> {
+    fn advertised(&self, is_tls: bool, is_usable: impl Fn(&str) -> bool) -> Result<Vec<AmqpAddress>, String> {
         let overview: Value = self.ask(|client| client.get("/api/overview", &[])).map_err(|error| error.to_string())?;
         let listeners = || overview["listeners"].as_array().into_iter().flatten();
         let mut all = Vec::new();
@@ -179,7 +197,7 @@ impl Site {
             if !is_usable(&address) || !connects(&address) {
                 return Err(format!("{} cannot be reached at {address}", node.name));
             }
-            all.push((Some(node.name.clone()), self.login.uri(&address, is_tls)));
+            all.push(AmqpAddress { node: Some(node.name.clone()), uri: self.login.uri(&address, is_tls) });
         }
         Ok(all)
     }
@@ -198,7 +216,7 @@ impl Site {
 
     /// A warning if a fault may take the only address of the API away.
     pub(super) fn warning(&self, view: &ClusterView) -> Option<String> {
-        let [(url, _)] = self.urls.as_slice() else { return None };
+        let [HttpAddress { url, .. }] = self.urls.as_slice() else { return None };
         (view.nodes.len() > 1)
             .then(|| format!("warning: only {url} is known; unless it is a load balancer, give --node for each node"))
     }
@@ -218,8 +236,8 @@ impl Site {
     /// Whether this node answers at its own address. False if that address is not known.
     pub(super) fn hears_from(&self, node: &str) -> bool {
         let own = self.urls.iter().zip(&self.answerers).find(|(_, answerer)| *answerer == node);
-        own.is_some_and(|((url, _), _)| {
-            let view = self.login.client(url, PROBE_TIMEOUT).get::<ClusterView>("/api/nodes", &[]);
+        own.is_some_and(|(http, _)| {
+            let view = self.login.client(&http.url, PROBE_TIMEOUT).get::<ClusterView>("/api/nodes", &[]);
             view.is_ok_and(|view| view.answered_by == node)
         })
     }
@@ -229,8 +247,8 @@ impl Site {
         let mut last = FaultError::Refused("the other site's API is needed: give --other-node".to_owned());
         let first = self.current.load(Relaxed);
         for index in (first..).take(self.urls.len().max(ATTEMPTS)).filter_map(|nth| nth.checked_rem(self.urls.len())) {
-            let url = &self.urls[index].0;
-            let mut client = self.urls[index].1.lock();
+            let url = &self.urls[index].url;
+            let mut client = self.urls[index].client.lock();
             match request(&client) {
                 Err(error) if error.status().is_none_or(|status| status >= 500) => {
                     // A load balancer keeps a connection on its node, so only a new one can reach another node.
@@ -249,7 +267,7 @@ impl Site {
     /// Like [`Self::ask`], with the timeout of a long operation. It is sent once, to a node that serves.
     pub(super) fn order(&self, path: &str, body: &Value, timeout: Duration) -> Result<(), FaultError> {
         self.view()?;
-        let url = self.urls.get(self.current.load(Relaxed)).map_or("", |(url, _)| url);
+        let url = self.urls.get(self.current.load(Relaxed)).map_or("", |http| http.url.as_str());
         Ok(self.login.client(url, timeout).post::<Value>(path, body).map(drop)?)
     }
 
@@ -291,16 +309,16 @@ impl Site {
     }
 
     pub(super) fn direct_uri(&self, name: &str) -> Option<Uri> {
-        self.amqp.iter().find(|(node, _)| node.as_deref() == Some(name)).map(|(_, uri)| uri.clone())
+        self.amqp.iter().find(|address| address.node.as_deref() == Some(name)).map(|address| address.uri.clone())
     }
 
     pub(super) fn uris(&self) -> Vec<Uri> {
-        self.amqp.iter().map(|(_, uri)| uri.clone()).collect()
+        self.amqp.iter().map(|address| address.uri.clone()).collect()
     }
 
     /// The AMQP addresses, if their nodes are not known.
     pub(super) fn shared_uris(&self) -> Option<Vec<Uri>> {
-        self.amqp.iter().any(|(node, _)| node.is_none()).then(|| self.uris())
+        self.amqp.iter().any(|address| address.node.is_none()).then(|| self.uris())
     }
 
     pub(super) fn serving_uri(&self, runtime: &Handle) -> Option<Uri> {

@@ -218,7 +218,8 @@ fn misplace(segments: &[(PathBuf, u64)], random: &mut SmallRng) -> Result<Option
         Some(Sample::take(path, random.random_range(0..length / BLOCK) * BLOCK, BLOCK))
     };
     for _ in 0..BLOCK_ATTEMPTS {
-        let (Some(source), Some(target)) = (pick().transpose()?, pick().transpose()?) else { break };
+        let Some(source) = pick().transpose()? else { break };
+        let Some(target) = pick().transpose()? else { break };
         if source.bytes != target.bytes {
             return overwrite(target, source.bytes.into_iter().flatten()).map(Some);
         }

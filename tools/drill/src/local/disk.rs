@@ -148,7 +148,8 @@ pub(crate) fn files(directory: &Path) -> Vec<(PathBuf, u64)> {
 
 /// Fills the disk that holds the directory. The drill has made this disk.
 pub(super) fn fill(directory: &Path) -> Result<Check, FaultError> {
-    let (directory, ballast) = (directory.to_owned(), directory.join(BALLAST));
+    let ballast = directory.join(BALLAST);
+    let directory = directory.to_owned();
     extend(&ballast)?;
     Ok(check(move |_| {
         // The node may have deleted a file in the meantime.

@@ -22,7 +22,9 @@ pub(crate) struct PeakMemory {
 impl Local {
     /// The highest peak of all processes that the drill has started.
     pub(crate) fn highest_memory(&self) -> Option<PeakMemory> {
-        self.started.keys().for_each(|name| self.record_memory(name));
+        for name in self.started.keys() {
+            self.record_memory(name);
+        }
         self.highest_memory.lock().clone()
     }
 
@@ -75,7 +77,9 @@ impl Local {
             libraries.push(library.display().to_string());
             environment.push(variable);
         }
-        environment.extend((!libraries.is_empty()).then(|| format!("LD_PRELOAD={}", libraries.join(":"))));
+        if !libraries.is_empty() {
+            environment.push(format!("LD_PRELOAD={}", libraries.join(":")));
+        }
         Ok(environment)
     }
 
@@ -111,7 +115,7 @@ impl Local {
         let deadline = Instant::now() + PROCESS_TIMEOUT;
         while process::running(node).is_some() {
             if Instant::now() > deadline {
-                return Err(FaultError::StopTimeout(name.to_owned(), PROCESS_TIMEOUT.as_secs()));
+                return Err(FaultError::StopTimeout { node: name.to_owned(), timeout: PROCESS_TIMEOUT });
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -134,20 +138,26 @@ impl Local {
     }
 }
 
-/// The numbers of a process's stopped threads and of its other live ones.
-pub(super) fn count_threads(pid: Pid) -> (usize, usize) {
+/// The numbers of a process's live threads.
+pub(super) struct Threads {
+    pub(super) stopped: usize,
+    others: usize,
+}
+
+pub(super) fn count_threads(pid: Pid) -> Threads {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let stats = tasks.filter_map(|task| std::fs::read_to_string(task.path().join("stat")).ok());
     let states: Vec<char> = stats.filter_map(|stat| process::state(&stat)).collect();
     let stopped = states.iter().filter(|state| **state == 'T').count();
-    (stopped, states.iter().filter(|state| !matches!(state, 'T' | 'Z' | 'X')).count())
+    let others = states.iter().filter(|state| !matches!(state, 'T' | 'Z' | 'X')).count();
+    Threads { stopped, others }
 }
 
 fn observe_threads(pid: Pid, is_frozen: bool) -> Observation {
-    let (stopped, others) = count_threads(pid);
-    let (expected, unexpected) = if is_frozen { (stopped, others) } else { (others, stopped) };
+    let Threads { stopped, others } = count_threads(pid);
+    let has_effect = if is_frozen { stopped > 0 && others == 0 } else { others > 0 && stopped == 0 };
     let state = format!("process {pid} has {}, {stopped} in state T", plural(stopped + others, "thread"));
-    Observation::of(expected > 0 && unexpected == 0, state)
+    Observation::of(has_effect, state)
 }
 
 /// Whether SIGSTOP has frozen this node.

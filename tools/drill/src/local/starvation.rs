@@ -26,11 +26,13 @@ impl Local {
     ) -> Result<(T, Evidence), FaultError> {
         let pids: Vec<Pid> = self.layout.nodes.iter().map(|node| self.pid(&node.name)).collect::<Result<_, _>>()?;
         let (result, pauses) = std::thread::scope(|scope| {
-            let start = |(seed, pid)| {
+            let mut ends = Vec::new();
+            let mut threads = Vec::new();
+            for (seed, pid) in (seed..).zip(pids) {
                 let (end, ended) = mpsc::channel();
-                (end, scope.spawn(move || starve(pid, mean_pause, seed, &ended)))
-            };
-            let (ends, threads): (Vec<_>, Vec<_>) = (seed..).zip(pids).map(start).unzip();
+                ends.push(end);
+                threads.push(scope.spawn(move || starve(pid, mean_pause, seed, &ended)));
+            }
             let result = work();
             drop(ends);
             let joined =
@@ -54,8 +56,9 @@ fn starve(pid: Pid, mean_pause: Duration, seed: u64, ended: &Receiver<()>) -> Re
     loop {
         process::signal(pid, Signal::STOP, "pause")?;
         std::thread::sleep(mean_pause.mul_f64(random.random_range(0.5..1.5)));
-        let (stopped, _) = count_threads(pid);
-        pauses += usize::from(stopped > 0);
+        if count_threads(pid).stopped > 0 {
+            pauses += 1;
+        }
         process::signal(pid, Signal::CONT, "resume")?;
         if ended.recv_timeout(RUN) != Err(RecvTimeoutError::Timeout) {
             return Ok(pauses);

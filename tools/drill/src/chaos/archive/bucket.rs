@@ -8,6 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use warren_types::WallTime;
+
 use crate::chaos::ledger::now;
 use crate::evidence::Observation;
 
@@ -38,16 +40,21 @@ pub(super) enum BucketFault {
 
 struct OpenFault {
     fault: BucketFault,
-    /// The key of the lost or damaged object, and the position of the damaged byte.
-    victim: Option<(String, usize)>,
+    victim: Option<Victim>,
     /// Describes a request that it has affected.
     effect: Option<String>,
 }
 
+/// The object that a fault has lost or damaged.
+struct Victim {
+    key: String,
+    /// The position of the damaged byte.
+    position: usize,
+}
+
 pub(super) struct Object {
     pub(super) size: usize,
-    /// In milliseconds since 1970.
-    pub(super) written_at: u64,
+    pub(super) written_at: WallTime,
 }
 
 #[derive(Default)]
@@ -113,7 +120,9 @@ impl Bucket {
         if has_entries && self.objects.contains_key(key) && fs::read(&path)? != bytes {
             self.overwritten = Some(key.to_owned());
         }
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
         fs::write(path, bytes)?;
         self.objects.insert(key.to_owned(), Object { size: bytes.len(), written_at: now() });
         for open in &mut self.faults {
@@ -160,13 +169,21 @@ impl Bucket {
             }
             _ => return,
         };
-        open.victim = Some((key.to_owned(), position));
+        open.victim = Some(Victim { key: key.to_owned(), position });
         open.effect = Some(effect);
         self.victims.push(key.to_owned());
     }
 
+    /// The fault whose victim this object is, and the position of the damaged byte.
     fn fault_of(&self, key: &str) -> Option<(BucketFault, usize)> {
-        self.faults.iter().find_map(|open| Some((open.fault, open.victim.as_ref().filter(|it| it.0 == key)?.1)))
+        for open in &self.faults {
+            if let Some(victim) = &open.victim
+                && victim.key == key
+            {
+                return Some((open.fault, victim.position));
+            }
+        }
+        None
     }
 
     /// The objects with a prefix whose keys follow `after`, in ascending order.

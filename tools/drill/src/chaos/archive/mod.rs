@@ -16,26 +16,26 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use warren_http_client::model::IncidentRow;
-use warren_types::plural;
+use warren_types::{WallTime, plural};
 
 use self::bucket::{Bucket, BucketFault, Failure};
 use super::Topology;
 use super::ledger::now;
 use super::run::Run;
 use super::schedule::{Action, Step};
-use super::site::Site;
+use super::site::{Setting, Site};
 use super::workload::OFFLOADED;
 use crate::{DrillError, Evidence, FaultError, Local};
 
 /// The option that makes nodes upload often. Earlier releases lack it.
-pub(super) const INTERVAL: (&str, &str) = ("archive.interval", "1s");
-/// A restore ignores the acknowledgements of this many milliseconds before its time.
-pub(super) const SETTLE_MARGIN: u64 = 5000;
+pub(super) const INTERVAL: Setting = Setting { key: "archive.interval", value: "1s" };
+/// A restore ignores the acknowledgements of this period before its time.
+pub(super) const SETTLE_MARGIN: Duration = Duration::from_secs(5);
 const CREDENTIALS: &str = "credentials";
 /// The directory of the bucket that holds a copy of all other objects.
 const COPY: &str = "copy";
-/// The delays of requests in milliseconds.
-const DELAYS: [u64; 3] = [200, 1500, 6000];
+/// The delays of requests.
+const DELAYS: [Duration; 3] = [Duration::from_millis(200), Duration::from_millis(1500), Duration::from_secs(6)];
 /// How long a fault waits for a request before the drill ends the other faults, which may prevent all requests.
 const REQUEST_WAIT: Duration = Duration::from_secs(3);
 
@@ -47,8 +47,8 @@ pub(super) struct Archive {
     directory: TempDir,
     /// The number of uploads at the last repair, until a later upload has been observed.
     healed_at: Option<usize>,
-    /// The time since which one cluster has had all messages, in milliseconds since 1970.
-    unambiguous_since: Option<u64>,
+    /// The time since which one cluster has had all messages.
+    unambiguous_since: Option<WallTime>,
     has_clock_jumped: bool,
 }
 
@@ -66,8 +66,8 @@ impl Victims {
     }
 }
 
-pub(super) fn rfc3339(milliseconds: u64) -> String {
-    let time = DateTime::from_timestamp_millis(milliseconds.cast_signed());
+pub(super) fn rfc3339(time: WallTime) -> String {
+    let time = DateTime::from_timestamp_millis(time.as_millis().cast_signed());
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
@@ -103,7 +103,9 @@ impl Archive {
     /// Serves the bucket in each network namespace too, so that it stays reachable for an isolated leader.
     pub(super) fn attach(&mut self, local: &Local, runtime: &Handle) -> Result<Victims, FaultError> {
         let listeners = local.listen_in_namespaces(self.address).map_err(cannot_serve)?;
-        listeners.into_iter().try_for_each(|listener| self.serve(listener, runtime)).map_err(cannot_serve)?;
+        for listener in listeners {
+            self.serve(listener, runtime).map_err(cannot_serve)?;
+        }
         Ok(Victims(Some(Arc::clone(&self.bucket))))
     }
 
@@ -121,7 +123,7 @@ impl Archive {
             ("archive.endpoint", format!("http://{}", self.address)),
             ("archive.credentials-file", self.directory.path().join(CREDENTIALS).display().to_string()),
             ("archive.object-size", "64KiB".to_owned()),
-            (INTERVAL.0, INTERVAL.1.to_owned()),
+            (INTERVAL.key, INTERVAL.value.to_owned()),
         ]
         .map(|(key, value)| (key.to_owned(), value))
     }
@@ -159,13 +161,14 @@ impl Archive {
     /// Notes how an applied step limits the check of a restore.
     pub(super) fn note(&mut self, action: Action, topology: Topology) {
         self.has_clock_jumped |= action == Action::JumpClock;
-        if action == Action::RestoreMajority || (action, topology) == (Action::Switchover, Topology::Standby) {
+        let switches_sites = action == Action::Switchover && topology == Topology::Standby;
+        if action == Action::RestoreMajority || switches_sites {
             self.unambiguous_since = None;
         }
     }
 
     /// Removes the markers of a copy of the cluster that ran from this time on, as an operator must after stopping it.
-    pub(super) fn remove_markers_since(&self, time: u64) -> Result<(), FaultError> {
+    pub(super) fn remove_markers_since(&self, time: WallTime) -> Result<(), FaultError> {
         let mut bucket = self.bucket.lock();
         let markers =
             bucket.list("", "").filter(|(key, object)| key.contains("/markers/") && object.written_at >= time);
@@ -174,8 +177,10 @@ impl Archive {
     }
 
     pub(super) fn check(&self) -> Result<(), DrillError> {
-        let overwritten = self.bucket.lock().overwritten.clone();
-        overwritten.map_or(Ok(()), |key| Err(DrillError::Violation(format!("{key} was written with two contents"))))
+        match &self.bucket.lock().overwritten {
+            Some(key) => Err(DrillError::Violation(format!("{key} was written with two contents"))),
+            None => Ok(()),
+        }
     }
 }
 
@@ -191,12 +196,19 @@ impl Site {
 impl Run<'_> {
     /// Waits until every flow that limits its local bytes has offloaded entries, and a node has read some back.
     pub(super) fn await_offloading(&mut self) -> Result<(), DrillError> {
-        let (Some(archive), site) = (&self.archive, &mut self.sites[0]) else { return Ok(()) };
-        let names = self.flows.iter().map(|running| &running.flow.name).filter(|name| name.ends_with(OFFLOADED));
-        let offloaded = names.map(|name| self.chaos.await_value("entries to be offloaded", || site.offloaded(name)));
-        let offloaded = offloaded.collect::<Result<Vec<_>, _>>()?.join(", ");
+        let Some(archive) = &self.archive else { return Ok(()) };
+        let site = &mut self.sites[0];
+        let mut offloaded = Vec::new();
+        for running in &self.flows {
+            let name = &running.flow.name;
+            if name.ends_with(OFFLOADED) {
+                offloaded.push(self.chaos.await_value("entries to be offloaded", || site.offloaded(name))?);
+            }
+        }
+        let offloaded = offloaded.join(", ");
         let reads = self.chaos.await_value("offloaded entries to be read", || {
-            Some(archive.bucket.lock().reads).filter(|reads| *reads > 0).ok_or_else(|| "none was requested".to_owned())
+            let reads = archive.bucket.lock().reads;
+            if reads > 0 { Ok(reads) } else { Err("none was requested".to_owned()) }
         })?;
         let observed = format!("only the bucket has {offloaded}; it has served {}", plural(reads, "read"));
         site.record(Evidence { fault: "offload".to_owned(), observed });
@@ -211,7 +223,7 @@ impl Run<'_> {
         let failure = [Failure::Error, Failure::Disconnect][choice % 2];
         let fault = match step.action {
             Action::BucketOutage => BucketFault::Outage(failure),
-            Action::BucketDelay => BucketFault::Delay(Duration::from_millis(DELAYS[choice % DELAYS.len()])),
+            Action::BucketDelay => BucketFault::Delay(DELAYS[choice % DELAYS.len()]),
             Action::AmbiguousWrite => BucketFault::AmbiguousWrite(failure),
             Action::LoseObject => BucketFault::Lose,
             Action::DamageObject => BucketFault::Damage(choice),

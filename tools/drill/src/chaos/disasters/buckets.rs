@@ -7,7 +7,6 @@ use super::history::Change;
 use super::queues::Queue;
 use super::restores::difference;
 use super::steps::REACTION_TIME;
-use crate::chaos::archive::Archive;
 use crate::chaos::ledger::now;
 use crate::chaos::schedule::{Action, Step};
 use crate::{DrillError, Evidence, FaultError};
@@ -39,7 +38,7 @@ impl Disasters<'_, '_> {
         self.site().heal()?;
         self.chaos.await_value("a count without the bucket", || {
             let count = self.chaos.perform(queue.count(&self.run.sites[0].uri(0)))?;
-            (count == length).then_some(()).ok_or_else(|| format!("it is {count} instead of {length}"))
+            if count == length { Ok(()) } else { Err(format!("it is {count} instead of {length}")) }
         })?;
         self.await_leaders(&Queue::ALL)?;
         let result = self.site().run(&["restore", &backup]);
@@ -58,7 +57,8 @@ impl Disasters<'_, '_> {
         let original = std::fs::read_to_string(&path).map_err(FaultError::file(&path))?;
         let shared = self.chaos.await_value("the bucket's URL", || self.bucket_of(index))?;
         self.site().kill(last)?;
-        let Some(copy) = self.run.archive.as_ref().map(Archive::copy).transpose()? else { return Ok(()) };
+        let Some(archive) = &self.run.archive else { return Ok(()) };
+        let copy = archive.copy()?;
         std::fs::write(&path, original.replace(&shared, &copy)).map_err(FaultError::file(&path))?;
         self.repair()?;
         let observed = self.chaos.await_value("the other bucket", || {
@@ -72,7 +72,9 @@ impl Disasters<'_, '_> {
 
         self.site().kill(last)?;
         std::fs::write(&path, original).map_err(FaultError::file(&path))?;
-        self.run.archive.iter().try_for_each(Archive::remove_copy)?;
+        if let Some(archive) = &self.run.archive {
+            archive.remove_copy()?;
+        }
         self.repair()?;
         self.check_contents()
     }
@@ -101,7 +103,7 @@ impl Disasters<'_, '_> {
                 return Err(violation(difference(&expected, &found)));
             }
             self.histories[queue as usize].record(Change { during: start..now(), removed: 0, published: end..end + 1 });
-            let observed = format!("all {} messages after {} ms", found.len(), now().saturating_sub(start));
+            let observed = format!("all {} messages after {} ms", found.len(), now().since(start).as_millis());
             self.site().record(Evidence { fault: format!("read {}", queue.name()), observed });
         }
         Ok(())

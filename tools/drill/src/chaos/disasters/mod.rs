@@ -17,6 +17,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use warren_amqp_client::{ClientError, Uri};
 use warren_http_client::model::{ArchiveView, QueueRow};
+use warren_types::WallTime;
 
 use self::history::{Change, History, TOLERANCE};
 use self::queues::{Queue, Removal};
@@ -38,21 +39,23 @@ struct Disasters<'a, 'run> {
     /// In the order of [`Queue::ALL`].
     histories: [History; Queue::ALL.len()],
     next_message: u64,
-    /// The last restorable point, in milliseconds since 1970.
-    point: u64,
+    /// The last restorable point.
+    point: WallTime,
     random: StdRng,
 }
 
 /// Executes the whole schedule and all checks.
 pub(super) fn execute(run: &mut Run<'_>) -> Result<(), DrillError> {
-    run.archive.iter().for_each(Archive::require_checksums);
+    if let Some(archive) = &run.archive {
+        archive.require_checksums();
+    }
     let settings: Vec<_> = run.archive.iter().flat_map(Archive::settings).collect();
     let mut disasters = Disasters {
         chaos: run.chaos,
         target: run.chaos.restore_target([], &settings)?,
         histories: Default::default(),
         next_message: 0,
-        point: 0,
+        point: WallTime::EPOCH,
         random: StdRng::seed_from_u64(run.schedule.seed.into()),
         run,
     };
@@ -135,14 +138,14 @@ impl Disasters<'_, '_> {
             self.advance()?;
             // The fault strikes while these changes may still await their upload.
             self.change(&Queue::ALL)?;
-            self.chaos.pause(Duration::from_millis(step.pause_ms))?;
+            self.chaos.pause(step.pause())?;
             self.inflict(step)?;
             let last_point = self.point;
             self.repair()?;
             self.advance()?;
             // The changes that the fault has undone are the most likely to be hidden.
-            self.restore_random_times(last_point.saturating_sub(TOLERANCE)..=last_point)?;
-            self.restore_random_times(0..=self.point)?;
+            self.restore_random_times(last_point.minus(TOLERANCE)..=last_point)?;
+            self.restore_random_times(WallTime::EPOCH..=self.point)?;
             self.run.check_safety()?;
             self.target.check_logs()?;
             self.run.applied += 1;
@@ -220,7 +223,9 @@ impl Disasters<'_, '_> {
     }
 
     /// Declares the contents of all queues unknown from this time on.
-    fn interrupt(&mut self, since: u64) {
-        self.histories.iter_mut().for_each(|history| history.interrupt(since..now()));
+    fn interrupt(&mut self, since: WallTime) {
+        for history in &mut self.histories {
+            history.interrupt(since..now());
+        }
     }
 }

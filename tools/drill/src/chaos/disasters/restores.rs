@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use serde::de::IgnoredAny;
-use warren_types::plural;
+use warren_types::{WallTime, plural};
 
 use super::Disasters;
-use super::history::{Expectation, TOLERANCE};
+use super::history::{Expectation, RESOLUTION, TOLERANCE};
 use super::queues::Queue;
 use crate::chaos::archive::rfc3339;
 use crate::chaos::ledger::now;
@@ -18,30 +18,32 @@ use crate::{DrillError, Evidence};
 const END: u64 = u64::MAX - 1;
 
 impl Disasters<'_, '_> {
-    /// The start of the restore window at this time. Both are in milliseconds since 1970.
-    pub(super) fn window_start(&self, time: u64) -> u64 {
+    /// The start of the restore window at this time.
+    pub(super) fn window_start(&self, time: WallTime) -> WallTime {
         let window = self.run.sites[0].node(0).config.archive.restore_window.get();
-        (time + TOLERANCE).saturating_sub(window.as_millis() as u64)
+        time.plus(TOLERANCE).minus(window)
     }
 
     /// Waits until the restorable point has reached the present, and is not in the future.
     pub(super) fn await_point(&mut self) -> Result<(), DrillError> {
-        let goal = now() + TOLERANCE;
+        let goal = now().plus(TOLERANCE);
         self.point = self.chaos.await_value("the restorable point", || {
             let view = self.run.sites[0].archive_view(0)?;
             let point = view.restorable_at.as_ref().and_then(|text| DateTime::parse_from_rfc3339(text).ok());
-            let point = point.map(|point| point.timestamp_millis().cast_unsigned());
-            let current = point.filter(|point| (goal..now() + TOLERANCE).contains(point));
+            let point = point.map(|point| WallTime::from_millis(point.timestamp_millis().cast_unsigned()));
+            let current = point.filter(|point| (goal..now().plus(TOLERANCE)).contains(point));
             current.ok_or_else(|| format!("it should have just passed {}: {view:?}", rfc3339(goal)))
         })?;
-        self.histories.iter_mut().for_each(|history| history.promise(self.point));
+        for history in &mut self.histories {
+            history.promise(self.point);
+        }
         Ok(())
     }
 
     /// Restores each queue to one of these times that is within the restore window.
-    pub(super) fn restore_random_times(&mut self, times: RangeInclusive<u64>) -> Result<(), DrillError> {
+    pub(super) fn restore_random_times(&mut self, times: RangeInclusive<WallTime>) -> Result<(), DrillError> {
         for queue in Queue::ALL {
-            let window = self.window_start(now()).max(*times.start())..times.end() + 1;
+            let window = self.window_start(now()).max(*times.start())..times.end().plus(RESOLUTION);
             let Some(expected) = self.histories[queue as usize].choose(&window, &mut self.random) else { continue };
             match self.restore(queue, &expected)? {
                 Ok(()) => {}

@@ -5,6 +5,7 @@ use std::slice;
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
+use warren_types::WallTime;
 
 use super::Disasters;
 use super::history::TOLERANCE;
@@ -20,6 +21,12 @@ const CLOCK_ERRORS: [i64; 6] = [30 * 86_400, 3600, 40, 10, -20, -3600];
 pub(super) const REACTION_TIME: Duration = Duration::from_secs(3);
 /// The queues that survive the loss of any one node.
 const REDUNDANT: [Queue; 3] = [Queue::Mirrored, Queue::Pair, Queue::Stream];
+
+/// The reading at `time` of a clock that is this many seconds ahead, or behind if they are negative.
+fn shifted(time: WallTime, seconds: i64) -> WallTime {
+    let error = Duration::from_secs(seconds.unsigned_abs());
+    if seconds < 0 { time.minus(error) } else { time.plus(error) }
+}
 
 impl Disasters<'_, '_> {
     /// Injects a step's faults. [`Self::repair`] ends those that remain.
@@ -48,10 +55,15 @@ impl Disasters<'_, '_> {
             Action::BucketOutage => {
                 self.run.fault_bucket(step)?;
                 // A consumer could wait for the bucket.
-                Queue::ALL.into_iter().for_each(|queue| self.apply(queue, None));
+                for queue in Queue::ALL {
+                    self.apply(queue, None);
+                }
                 self.chaos.pause(REACTION_TIME)
             }
-            _ => Ok(self.site().fault(step, true).map(drop)?),
+            _ => {
+                self.site().fault(step, true)?;
+                Ok(())
+            }
         }
     }
 
@@ -59,14 +71,19 @@ impl Disasters<'_, '_> {
     pub(super) fn repair(&mut self) -> Result<(), DrillError> {
         self.run.heal()?;
         let all = self.site().names();
-        (0..all.len()).try_for_each(|index| self.await_node(index))?;
+        for index in 0..all.len() {
+            self.await_node(index)?;
+        }
         self.await_leaders(&Queue::ALL)?;
         self.chaos.await_value("all replicas to be in sync", || {
-            Queue::ALL.into_iter().try_for_each(|queue| {
+            for queue in Queue::ALL {
                 let row = self.run.sites[0].row(queue)?;
                 let is_in_sync = queue.replicas(&all).iter().all(|node| row.in_sync.contains(node));
-                is_in_sync.then_some(()).ok_or_else(|| format!("{} is in sync on {:?}", row.name, row.in_sync))
-            })
+                if !is_in_sync {
+                    return Err(format!("{} is in sync on {:?}", row.name, row.in_sync));
+                }
+            }
+            Ok(())
         })
     }
 
@@ -153,10 +170,10 @@ impl Disasters<'_, '_> {
 
     /// Changes the queues while all clocks are wrong, and corrects the clocks.
     fn jump_clocks(&mut self, seconds: i64) -> Result<(), DrillError> {
-        let wrong_time = || now().saturating_add_signed(seconds * 1000);
-        let first_shown = wrong_time() - SETTLE_MARGIN;
+        let wrong_time = || shifted(now(), seconds);
+        let first_shown = wrong_time().minus(SETTLE_MARGIN);
         // A time that the cluster skips or passes twice has no single state.
-        let ambiguous_since = (self.point + TOLERANCE).min(first_shown);
+        let ambiguous_since = self.point.plus(TOLERANCE).min(first_shown);
         let all = self.site().names();
         self.on_each(&all, |node| Fault::Jump(node, seconds))?;
         self.chaos.pause(REACTION_TIME)?;
@@ -168,7 +185,7 @@ impl Disasters<'_, '_> {
         let expired = self.window_start(wrong_time());
         for history in &mut self.histories {
             history.expire(expired);
-            history.exclude(first_shown..wrong_time() + SETTLE_MARGIN);
+            history.exclude(first_shown..wrong_time().plus(SETTLE_MARGIN));
         }
         Ok(())
     }

@@ -13,8 +13,8 @@ use rand::{RngCore, SeedableRng};
 use warren_load::{Bodies, STAMP_SIZE, Stamp};
 use warren_types::plural;
 
-use self::past::Times;
-pub(super) use self::past::{Moment, now};
+use self::past::{Consumed, Times};
+pub(super) use self::past::{RestoreBounds, now};
 
 /// The maximum number of violations that a ledger describes. One bug often causes thousands.
 const MAX_VIOLATIONS: usize = 3;
@@ -71,6 +71,13 @@ pub(super) enum Delivery {
     At(u64),
 }
 
+/// One delivery of a message to a copy.
+#[derive(Clone, Copy, Debug)]
+struct Arrival {
+    sequence: u64,
+    delivery: Delivery,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Unknown,
@@ -87,7 +94,7 @@ pub(super) struct Ledger {
     /// By sequence number.
     outcomes: Vec<Outcome>,
     /// The deliveries of each copy, in order of arrival.
-    copies: Vec<Vec<(u64, Delivery)>>,
+    copies: Vec<Vec<Arrival>>,
     /// Messages below this sequence number may have been deleted on request.
     deletable_below: u64,
     violations: Vec<String>,
@@ -177,9 +184,9 @@ impl Ledger {
     pub(super) fn deliver_stamp(&mut self, copy: usize, stamp: Option<Stamp>, delivery: Delivery) {
         match stamp {
             Some(stamp) if stamp.run == self.flow && stamp.sequence < self.published() => {
-                self.copies[copy].push((stamp.sequence, delivery));
+                self.copies[copy].push(Arrival { sequence: stamp.sequence, delivery });
                 if !matches!(delivery, Delivery::At(_)) {
-                    self.times.consumed.push((stamp.sequence, now()));
+                    self.times.consumed.push(Consumed { sequence: stamp.sequence, at: now() });
                 }
             }
             Some(_) => self.violate("received a message of another flow".to_owned()),
@@ -189,8 +196,13 @@ impl Ledger {
 
     /// The offset after the highest one that a copy has received.
     pub(super) fn next_offset(&self, copy: usize) -> u64 {
-        let next = |(_, delivery): &(u64, Delivery)| if let Delivery::At(offset) = delivery { offset + 1 } else { 0 };
-        self.copies[copy].iter().map(next).max().unwrap_or(0)
+        let mut next = 0;
+        for arrival in &self.copies[copy] {
+            if let Delivery::At(offset) = arrival.delivery {
+                next = next.max(offset + 1);
+            }
+        }
+        next
     }
 
     /// A ledger with the outcomes so far and one empty copy, to check a backup that begins now.
@@ -214,14 +226,15 @@ impl Ledger {
         })
     }
 
-    fn lost(&self, deliveries: &[(u64, Delivery)]) -> Vec<u64> {
-        let delivered: BTreeSet<u64> = deliveries.iter().map(|(sequence, _)| *sequence).collect();
+    fn lost(&self, deliveries: &[Arrival]) -> Vec<u64> {
+        let delivered: BTreeSet<u64> = deliveries.iter().map(|arrival| arrival.sequence).collect();
         self.confirmed().filter(|sequence| *sequence >= self.deletable_below && !delivered.contains(sequence)).collect()
     }
 
     /// The last confirmed message of each key, unless it or an unconfirmed one is the key's value.
-    fn outdated(&self, deliveries: &[(u64, Delivery)]) -> Vec<u64> {
-        let values: BTreeMap<u64, u64> = deliveries.iter().map(|(value, _)| (self.key(*value), *value)).collect();
+    fn outdated(&self, deliveries: &[Arrival]) -> Vec<u64> {
+        let values: BTreeMap<u64, u64> =
+            deliveries.iter().map(|arrival| (self.key(arrival.sequence), arrival.sequence)).collect();
         let latest: BTreeMap<u64, u64> = self.confirmed().map(|sequence| (self.key(sequence), sequence)).collect();
         let is_current = |key: &u64, latest: u64| {
             values.get(key).is_some_and(|value| *value == latest || self.outcome(*value) == Outcome::Unknown)
@@ -237,42 +250,66 @@ impl Ledger {
     }
 
     fn resurrected(&self) -> Option<String> {
-        let (sequence, _) = self.copies.iter().flatten().find(|it| self.outcome(it.0) == Outcome::Removed)?;
+        let is_removed = |arrival: &&Arrival| self.outcome(arrival.sequence) == Outcome::Removed;
+        let sequence = self.copies.iter().flatten().find(is_removed)?.sequence;
         Some(format!("message {sequence} was delivered although it was aborted or deleted"))
     }
 
-    fn repeated(&self, deliveries: &[(u64, Delivery)]) -> Option<String> {
+    fn repeated(&self, deliveries: &[Arrival]) -> Option<String> {
+        if self.guarantees.duplicates == Duplicates::Allowed {
+            return None;
+        }
         let mut seen = BTreeMap::new();
-        let mut is_duplicate = |(sequence, delivery): (u64, Delivery)| match seen.insert(sequence, delivery) {
-            Some(earlier @ Delivery::At(_)) => earlier != delivery,
-            earlier => earlier.is_some() && delivery == Delivery::First,
-        };
-        let (sequence, _) = deliveries.iter().find(|it| is_duplicate(**it))?;
-        (self.guarantees.duplicates == Duplicates::Marked).then(|| format!("message {sequence} was duplicated"))
+        for &Arrival { sequence, delivery } in deliveries {
+            let is_duplicate = match seen.insert(sequence, delivery) {
+                None => false,
+                Some(earlier @ Delivery::At(_)) => earlier != delivery,
+                Some(_) => delivery == Delivery::First,
+            };
+            if is_duplicate {
+                return Some(format!("message {sequence} was duplicated"));
+            }
+        }
+        None
     }
 
     /// An offset that held two different messages, in any copy.
     fn moved(&self) -> Option<String> {
         let mut log = BTreeMap::new();
-        self.copies.iter().flatten().find_map(|(sequence, delivery)| {
-            let Delivery::At(offset) = delivery else { return None };
-            let earlier = log.insert(offset, sequence).filter(|earlier| *earlier != sequence)?;
-            Some(format!("offset {offset} held message {earlier}, and later message {sequence}"))
-        })
+        for &Arrival { sequence, delivery } in self.copies.iter().flatten() {
+            let Delivery::At(offset) = delivery else { continue };
+            if let Some(earlier) = log.insert(offset, sequence)
+                && earlier != sequence
+            {
+                return Some(format!("offset {offset} held message {earlier}, and later message {sequence}"));
+            }
+        }
+        None
     }
 
-    fn reordered(&self, deliveries: &[(u64, Delivery)]) -> Option<String> {
+    fn reordered(&self, deliveries: &[Arrival]) -> Option<String> {
         let mut highest = BTreeMap::new();
         let mut offsets = BTreeSet::new();
-        let mut is_ordered = |delivery: Delivery| match (self.guarantees.order, delivery) {
-            (Order::Any, _) | (Order::Fifo, Delivery::Redelivered) => false,
-            (_, Delivery::At(offset)) => offsets.insert(offset),
-            _ => true,
-        };
-        deliveries.iter().filter(|it| self.outcome(it.0) == Outcome::Confirmed && is_ordered(it.1)).find_map(|it| {
-            let later = highest.insert(self.key(it.0), it.0).filter(|later| *later > it.0)?;
-            Some(format!("message {} was delivered after message {later}", it.0))
-        })
+        for &Arrival { sequence, delivery } in deliveries {
+            if self.outcome(sequence) != Outcome::Confirmed {
+                continue;
+            }
+            let must_be_in_order = match (self.guarantees.order, delivery) {
+                (Order::Any, _) | (Order::Fifo, Delivery::Redelivered) => false,
+                // A reader may return to an offset.
+                (_, Delivery::At(offset)) => offsets.insert(offset),
+                _ => true,
+            };
+            if !must_be_in_order {
+                continue;
+            }
+            if let Some(later) = highest.insert(self.key(sequence), sequence)
+                && later > sequence
+            {
+                return Some(format!("message {sequence} was delivered after message {later}"));
+            }
+        }
+        None
     }
 }
 

@@ -3,34 +3,43 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use super::{Delivery, Ledger};
+use warren_types::WallTime;
+
+use super::{Arrival, Delivery, Ledger};
 use crate::chaos::workload::PREFETCH;
 
-/// The time of this process in milliseconds since 1970. Clock faults do not affect it.
-pub(in crate::chaos) fn now() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)
+/// The time of this process. Clock faults do not affect it.
+pub(in crate::chaos) fn now() -> WallTime {
+    WallTime::EPOCH.plus(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
 }
 
 /// The times of a flow's events, from [`now`].
 #[derive(Debug, Default)]
 pub(super) struct Times {
     /// By sequence number.
-    pub(super) sent: Vec<u64>,
+    pub(super) sent: Vec<WallTime>,
     /// By sequence number.
-    pub(super) confirmed: BTreeMap<u64, u64>,
-    /// The sequence number and the time of each delivery whose acknowledgement removes the message.
-    pub(super) consumed: Vec<(u64, u64)>,
+    pub(super) confirmed: BTreeMap<u64, WallTime>,
+    /// In order of arrival.
+    pub(super) consumed: Vec<Consumed>,
 }
 
-/// The bounds of a restore's time, in milliseconds since 1970.
+/// A delivery whose acknowledgement removes the message.
+#[derive(Debug)]
+pub(super) struct Consumed {
+    pub(super) sequence: u64,
+    pub(super) at: WallTime,
+}
+
+/// The bounds of a restore's time.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::chaos) struct Moment {
+pub(in crate::chaos) struct RestoreBounds {
     /// The restore includes the acknowledgements that were committed before this time.
-    pub(in crate::chaos) settled: u64,
+    pub(in crate::chaos) settled: WallTime,
     /// It includes the publishes before this time.
-    pub(in crate::chaos) earliest: u64,
+    pub(in crate::chaos) earliest: WallTime,
     /// It includes no event after this time.
-    pub(in crate::chaos) latest: u64,
+    pub(in crate::chaos) latest: WallTime,
 }
 
 /// The numbers of messages that a restore had to contain or omit.
@@ -47,13 +56,18 @@ impl Times {
     /// An acknowledgement has no reply, and a fault can delay or lose it. It was not lost if the message never came
     /// again. It has reached the leader once deliveries beyond the prefetch limit arrive, and is committed with the next
     /// publish.
-    fn acknowledged(&self, time: u64) -> BTreeSet<u64> {
+    fn acknowledged(&self, time: WallTime) -> BTreeSet<u64> {
         let last = self.confirmed.iter().rfind(|(_, confirmed)| **confirmed < time);
-        let sent = last.map_or(0, |(sequence, _)| self.sent[*sequence as usize]);
-        let count = self.consumed.partition_point(|(_, at)| *at < sent).saturating_sub(2 * usize::from(PREFETCH));
-        let sequences = |part: &[(u64, u64)]| part.iter().map(|it| it.0).collect::<BTreeSet<u64>>();
-        &sequences(&self.consumed[..count]) - &sequences(&self.consumed[count..])
+        let sent = last.map_or(WallTime::EPOCH, |(sequence, _)| self.sent[*sequence as usize]);
+        let consumed_before = self.consumed.partition_point(|consumed| consumed.at < sent);
+        let count = consumed_before.saturating_sub(2 * usize::from(PREFETCH));
+        let (earlier, later) = self.consumed.split_at(count);
+        &sequences(earlier) - &sequences(later)
     }
+}
+
+fn sequences<'a>(deliveries: impl IntoIterator<Item = &'a Consumed>) -> BTreeSet<u64> {
+    deliveries.into_iter().map(|consumed| consumed.sequence).collect()
 }
 
 impl Ledger {
@@ -65,17 +79,24 @@ impl Ledger {
     }
 
     /// Checks the complete deliveries of a restored queue. The original queue must have been drained.
-    pub(in crate::chaos) fn check_restored(&self, restored: &Self, moment: Moment) -> Result<Checked, String> {
+    pub(in crate::chaos) fn check_restored(&self, restored: &Self, bounds: RestoreBounds) -> Result<Checked, String> {
         let Times { sent, confirmed, consumed } = &self.times;
-        let acknowledged = self.times.acknowledged(moment.settled);
-        let is_offset = |(_, delivery): &&(u64, Delivery)| matches!(delivery, Delivery::At(_));
-        let offsets: BTreeMap<u64, Delivery> = self.copies[0].iter().filter(is_offset).copied().collect();
+        let acknowledged = self.times.acknowledged(bounds.settled);
+        let mut offsets = BTreeMap::new();
+        for arrival in &self.copies[0] {
+            if matches!(arrival.delivery, Delivery::At(_)) {
+                offsets.insert(arrival.sequence, arrival.delivery);
+            }
+        }
         let mut found = BTreeSet::new();
         let mut previous = None;
-        for &(sequence, delivery) in restored.copies[0].iter().filter(|it| it.0 < self.published()) {
+        for &Arrival { sequence, delivery } in &restored.copies[0] {
+            if sequence >= self.published() {
+                continue;
+            }
             let problem = if !found.insert(sequence) {
                 "twice"
-            } else if sent[sequence as usize] > moment.latest {
+            } else if sent[sequence as usize] > bounds.latest {
                 "although it was sent later"
             } else if acknowledged.contains(&sequence) {
                 "although it had been acknowledged"
@@ -88,13 +109,13 @@ impl Ledger {
             };
             return Err(format!("message {sequence} was restored {problem}"));
         }
-        let delivered: BTreeSet<u64> = consumed.iter().filter(|it| it.1 <= moment.latest).map(|it| it.0).collect();
-        let live = confirmed.iter().filter(|(sequence, at)| **at < moment.earliest && !delivered.contains(sequence));
+        let delivered = sequences(consumed.iter().filter(|delivery| delivery.at <= bounds.latest));
+        let live = confirmed.iter().filter(|(sequence, at)| **at < bounds.earliest && !delivered.contains(sequence));
         if let Some((sequence, at)) = live.clone().find(|(sequence, _)| !found.contains(sequence)) {
-            let lead = moment.earliest - at;
+            let lead = bounds.earliest.since(*at).as_millis();
             return Err(format!("message {sequence} is missing although it was confirmed at least {lead} ms earlier"));
         }
-        let later = sent.iter().filter(|at| **at > moment.latest).count();
+        let later = sent.iter().filter(|at| **at > bounds.latest).count();
         Ok(Checked { live: live.count(), acknowledged: acknowledged.len(), later })
     }
 }
@@ -108,14 +129,18 @@ mod tests {
     fn check(restored: impl IntoIterator<Item = u64>) -> Result<Checked, String> {
         let mut ledger = Ledger::new(1, Guarantees::QUEUE, 1);
         ledger.extend_to(400);
+        let at = WallTime::from_millis;
+        let consumed = (0..400).map(|n| Consumed { sequence: n, at: at(n + 100) });
         ledger.times = Times {
-            sent: (0..400).collect(),
-            confirmed: (0..400).map(|n| (n, n + 1)).collect(),
-            consumed: (0..400).map(|n| (n, n + 100)).chain([(7, 500)]).collect(),
+            sent: (0..400).map(at).collect(),
+            confirmed: (0..400).map(|n| (n, at(n + 1))).collect(),
+            consumed: consumed.chain([Consumed { sequence: 7, at: at(500) }]).collect(),
         };
         let mut copy = ledger.continued();
-        copy.copies[0].extend(restored.into_iter().map(|sequence| (sequence, Delivery::Redelivered)));
-        ledger.check_restored(&copy, Moment { settled: 266, earliest: 290, latest: 310 })
+        for sequence in restored {
+            copy.copies[0].push(Arrival { sequence, delivery: Delivery::Redelivered });
+        }
+        ledger.check_restored(&copy, RestoreBounds { settled: at(266), earliest: at(290), latest: at(310) })
     }
 
     #[test]

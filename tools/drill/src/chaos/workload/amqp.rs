@@ -14,10 +14,12 @@ use crate::chaos::ledger::{Delivery, Message};
 /// The most unacknowledged deliveries of a consumer.
 pub(in crate::chaos) const PREFETCH: u16 = 32;
 const DIRECT: ShortStr = ShortStr::from_static("amq.direct");
-/// The longest delay of a scheduled message in milliseconds.
-const MAX_DELAY: u64 = 2000;
-/// The time that a slow consumer takes for a message, and the mean number of messages between its disconnections.
-const SLOW: (Duration, u32) = (Duration::from_millis(50), 20);
+/// The limit for the header `x-delay` of a scheduled message.
+const MAX_DELAY_MS: u64 = 2000;
+/// The time that a slow consumer takes for a message.
+const SLOW_PROCESSING: Duration = Duration::from_millis(50);
+/// The mean number of messages between the disconnections of a slow consumer.
+const MESSAGES_PER_CONNECTION: u32 = 20;
 
 /// Where a publisher sends: to the queue or the exchange with the flow's name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,7 +89,7 @@ async fn send(
     let mut unanswered = BTreeMap::new();
     for message in messages {
         // Every message has a priority, a group, a delay and a deduplication key. Each queue ignores those that it does not use.
-        let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY)).unwrap_or_default());
+        let delay = Value::from(i64::try_from(client.random.random_range(0..MAX_DELAY_MS)).unwrap_or_default());
         let group = Value::text(message.key.to_string());
         let key = Value::text(message.sequence.to_string());
         let headers = FieldTable::from([("x-group-id", group), ("x-delay", delay), ("x-deduplication-header", key)]);
@@ -151,7 +153,10 @@ pub(super) async fn recycle(mut client: Client) -> Result<(), ClientError> {
         ledger.allow_deletion(earlier.max(published));
         // Otherwise the consumer has started, and may have been faster.
         if !client.running.is_draining() {
-            ledger.confirmed().collect::<Vec<_>>().into_iter().for_each(|sequence| ledger.remove(sequence));
+            let confirmed: Vec<u64> = ledger.confirmed().collect();
+            for sequence in confirmed {
+                ledger.remove(sequence);
+            }
         }
     }
 }
@@ -208,8 +213,8 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
         let (deliver, Content { properties, body }) = next_delivery(&mut connection).await?;
         let delivery_tag = deliver.delivery_tag;
         if matches!(mode, Mode::Slow | Mode::SlowDeadLetters | Mode::Lagging) && !client.running.is_draining() {
-            tokio::time::sleep(SLOW.0).await;
-            if mode != Mode::Lagging && client.random.random_ratio(1, SLOW.1) {
+            tokio::time::sleep(SLOW_PROCESSING).await;
+            if mode != Mode::Lagging && client.random.random_ratio(1, MESSAGES_PER_CONNECTION) {
                 return Err(connection.socket().failed("disconnected on purpose"));
             }
         }

@@ -14,8 +14,10 @@ use crate::chaos::ledger::Delivery;
 
 /// The end of their names, which a policy matches.
 pub(in crate::chaos) const OFFLOADED: &str = "offloaded";
-/// The number of messages that a stream's reader takes from one position, and its pause afterwards.
-const VISIT: (u64, Duration) = (50, Duration::from_millis(400));
+/// The number of messages that a stream's reader takes from one position.
+const VISIT_MESSAGES: u64 = 50;
+/// The reader's pause after those messages.
+const VISIT_PAUSE: Duration = Duration::from_millis(400);
 const READ_STREAM: Session = |client| Box::pin(amqp::consume(client, Mode::Stream));
 
 pub(super) fn flows() -> Vec<Flow> {
@@ -33,10 +35,14 @@ pub(super) fn flows() -> Vec<Flow> {
 
 /// The flow that reads a restored copy of this flow's queue. `None` unless the ledger determines the queue's contents.
 pub(in crate::chaos) fn restored(flow: &Flow) -> Option<Flow> {
+    // The policies apply only to the default virtual host.
+    if flow.vhost != "/" {
+        return None;
+    }
+    if flow.listener != "amqp" || flow.guarantees.keys > 1 {
+        return None;
+    }
     let session = match flow.name.split('-').next()? {
-        // The policies apply only to the default virtual host.
-        _ if flow.vhost != "/" => return None,
-        _ if flow.listener != "amqp" || flow.guarantees.keys > 1 => return None,
         "idle" | "queue" | "plain" | "quorum" | "large" => CONSUME,
         "stream" => READ_STREAM,
         _ => return None,
@@ -57,7 +63,7 @@ async fn reread(mut client: Client) -> Result<(), ClientError> {
         let mut connection = Connection::connect(&client.uri, &OPTIONS).await?;
         connection.call(CHANNEL, &basic::Qos { prefetch_count: PREFETCH, ..Default::default() }).await?;
         connection.call(CHANNEL, &basic::Consume { queue, arguments, ..Default::default() }).await?;
-        let end = if is_draining { u64::MAX } else { first + VISIT.0 };
+        let end = if is_draining { u64::MAX } else { first + VISIT_MESSAGES };
         for expected in first..end {
             let (deliver, content) = amqp::next_delivery(&mut connection).await?;
             match amqp::stream_offset(&content.properties) {
@@ -67,7 +73,7 @@ async fn reread(mut client: Client) -> Result<(), ClientError> {
             connection.out.ack(CHANNEL, deliver.delivery_tag, false);
         }
         drop(connection);
-        tokio::time::sleep(VISIT.1).await;
+        tokio::time::sleep(VISIT_PAUSE).await;
         client.choose_node();
     }
 }

@@ -9,7 +9,7 @@ use warren_amqp_client::ClientError;
 
 use super::amqp::{self, Mode, dead_letter_queue};
 use super::flow::{Client, Flow, OPTIONS, Reader};
-use super::queues::{CONSUME, HALF_A_DAY, TO_QUEUE};
+use super::queues::{CONSUME, HALF_A_DAY_MS, TO_QUEUE};
 use crate::chaos::ledger::Guarantees;
 
 const REDRIVE_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ fn with_second_queue(name: &str, readers: &[Reader], mut arguments: Value, secon
 
 pub(super) fn flows() -> Vec<Flow> {
     let rejecting = |length: u32| json!({"x-max-length": length, "x-overflow": "reject-publish"});
-    let deduplicating = json!({"x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY});
+    let deduplicating = json!({"x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY_MS});
     let redriving = [
         Reader::live(|client| Box::pin(amqp::consume(client, Mode::Unreliable))),
         Reader::live(|client| Box::pin(redrive(client))),
@@ -50,7 +50,7 @@ pub(super) fn flows() -> Vec<Flow> {
         with_second_queue("transacted", &forwarding, rejecting(50), &rejecting(3)),
         Flow {
             backlog: Some(50),
-            ..queue("idle-ttl", &[Reader::late(CONSUME)], &json!({"x-message-ttl": HALF_A_DAY}))
+            ..queue("idle-ttl", &[Reader::late(CONSUME)], &json!({"x-message-ttl": HALF_A_DAY_MS}))
         },
     ]
 }

@@ -29,7 +29,7 @@ pub(super) use self::amqp::{PREFETCH, next_delivery, next_event};
 pub(super) use self::archive::{OFFLOADED, restored};
 use self::flow::{Client, Phase, Session};
 pub(super) use self::flow::{Flow, OPTIONS, Running};
-pub(super) use self::probe::{PROBE, probe};
+pub(super) use self::probe::{PROBE, Probed, probe};
 pub(super) use self::queues::{SECOND_VHOST, between_sites, rebound, spilled};
 
 /// The pause before a client connects again.

@@ -14,21 +14,28 @@ pub(in crate::chaos) const PROBE: &str = "probe";
 /// The number of confirms whose median counts.
 const SAMPLES: usize = 7;
 
+/// The result of a successful [`probe`].
+pub(in crate::chaos) struct Probed {
+    /// The higher of the two queues' median confirm times.
+    pub(in crate::chaos) median: Duration,
+    /// When both queues had confirmed and delivered.
+    pub(in crate::chaos) done: Instant,
+}
+
 /// Publishes to [`PROBE`] and to a new queue until their median confirm times are below `limit`, and consumes from both.
-/// Returns the higher median, and the moment at which all this was done. `timeout` defaults to that of one request.
-pub(in crate::chaos) async fn probe(
-    uri: Uri,
-    limit: Duration,
-    timeout: Option<Duration>,
-) -> Result<(Duration, Instant), String> {
+/// `timeout` defaults to that of one request.
+pub(in crate::chaos) async fn probe(uri: Uri, limit: Duration, timeout: Option<Duration>) -> Result<Probed, String> {
     let timeout = timeout.unwrap_or(OPTIONS.timeout);
     let mut stage = "connect".to_owned();
     let result = tokio::time::timeout(timeout, work(&uri, limit, &mut stage)).await;
-    let result = result.map_err(|_| format!("not done within {} s", timeout.as_secs()));
-    result.and_then(|it| it.map_err(|error| error.to_string())).map_err(|error| format!("{stage}: {error}"))
+    match result {
+        Ok(Ok(probed)) => Ok(probed),
+        Ok(Err(error)) => Err(format!("{stage}: {error}")),
+        Err(_) => Err(format!("{stage}: not done within {} s", timeout.as_secs())),
+    }
 }
 
-async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<(Duration, Instant), ClientError> {
+async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<Probed, ClientError> {
     let mut connection = Connection::connect(uri, &OPTIONS).await?;
     connection.call(CHANNEL, &confirm::Select::default()).await?;
     let new = format!("{PROBE}-{:08x}", rand::random::<u32>());
@@ -49,7 +56,7 @@ async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<(Duratio
     let done = Instant::now();
     *stage = format!("delete {new}");
     connection.call(CHANNEL, &queue::Delete { queue: ShortStr::truncated(&new), ..Default::default() }).await?;
-    Ok((median, done))
+    Ok(Probed { median, done })
 }
 
 /// Publishes until [`SAMPLES`] confirms, of which the first is fast, have a median below `limit`, and returns that.
@@ -70,13 +77,18 @@ async fn await_fast_confirms(
         let Event::Method(Method::BasicAck(_)) = next_event(connection).await? else {
             return Err(connection.unexpected("answer to a publish"));
         };
-        times.extend(Some(sent.elapsed()).filter(|time| *time < limit || !times.is_empty()));
+        let time = sent.elapsed();
+        if times.is_empty() && time >= limit {
+            continue;
+        }
+        times.push(time);
         if times.len() == SAMPLES {
             times.sort_unstable();
-            match std::mem::take(&mut times)[SAMPLES / 2] {
-                median if median < limit => return Ok(median),
-                _ => {}
+            let median = times[SAMPLES / 2];
+            if median < limit {
+                return Ok(median);
             }
+            times.clear();
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::chaos::ledger::{Guarantees, Order};
 pub(in crate::chaos) const SECOND_VHOST: &str = "second";
 /// Messages of this size in bytes are stored in segments.
 const LARGE: usize = 256 << 10;
-/// Longer than any run, and shorter than the large jumps of a clock, in milliseconds.
-pub(super) const HALF_A_DAY: u64 = 43_200_000;
+/// Longer than any run, and shorter than the large jumps of a clock.
+pub(super) const HALF_A_DAY_MS: u64 = 43_200_000;
 
 pub(super) const TO_QUEUE: Session = |client| Box::pin(amqp::publish(client, Target::Queue));
 const TO_EXCHANGE: Session = |client| Box::pin(amqp::publish(client, Target::Exchange));
@@ -62,7 +62,7 @@ pub(super) fn idle() -> Vec<Flow> {
 
 /// A backlog with more state than a queue always keeps in memory.
 pub(in crate::chaos) fn spilled() -> Flow {
-    let arguments = json!({"x-max-priority": 3, "x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY});
+    let arguments = json!({"x-max-priority": 3, "x-message-deduplication": true, "x-cache-ttl": HALF_A_DAY_MS});
     Flow {
         guarantees: Guarantees { order: Order::Fifo, keys: 3, ..Guarantees::QUEUE },
         backlog: Some(10_000),

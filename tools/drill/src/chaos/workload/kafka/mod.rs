@@ -241,6 +241,13 @@ impl Cursor {
     }
 }
 
+/// The sequence numbers of the first and the last message of a transaction.
+#[derive(Clone, Copy)]
+struct Transaction {
+    first: u64,
+    last: u64,
+}
+
 /// Checks that transactions are atomic. The ledger cannot do so for a transaction with an unknown outcome.
 #[derive(Default)]
 struct Atomicity {
@@ -252,7 +259,7 @@ struct Atomicity {
 
 impl Atomicity {
     /// Returns a message of a visible transaction that this message's partition has skipped.
-    fn observe(&mut self, sequence: u64, (first, last): (u64, u64), partitions: u64) -> Option<u64> {
+    fn observe(&mut self, sequence: u64, Transaction { first, last }: Transaction, partitions: u64) -> Option<u64> {
         if self.visible.insert(first) {
             self.pending.extend(first..=last);
         }
@@ -262,10 +269,13 @@ impl Atomicity {
     }
 }
 
-/// The sequence number of a transactional record, and the first and last of its transaction.
-fn transaction_of(mut record: Record<'_>) -> Option<(u64, (u64, u64))> {
+/// The sequence number of a transactional record, and its transaction.
+fn transaction_of(mut record: Record<'_>) -> Option<(u64, Transaction)> {
     let mut bounds = record.headers.find(|(name, _)| *name == TRANSACTION_HEADER)?.1?;
-    Some((Stamp::read(record.value?)?.sequence, (bounds.try_get_u64().ok()?, bounds.try_get_u64().ok()?)))
+    let sequence = Stamp::read(record.value?)?.sequence;
+    let first = bounds.try_get_u64().ok()?;
+    let last = bounds.try_get_u64().ok()?;
+    Some((sequence, Transaction { first, last }))
 }
 
 /// Reads all partitions without a group.
@@ -275,8 +285,8 @@ async fn read_from_start(client: Client) -> Result<(), ClientError> {
     let kafka = &mut Kafka::connect(client).await?;
     let mut atomicity = Atomicity::default();
     let mut check = |client: &Client, record: Record<'_>| {
-        let Some((sequence, bounds)) = transaction_of(record) else { return };
-        if let Some(skipped) = atomicity.observe(sequence, bounds, count.into()) {
+        let Some((sequence, transaction)) = transaction_of(record) else { return };
+        if let Some(skipped) = atomicity.observe(sequence, transaction, count.into()) {
             client.ledger().violate(format!("a transaction was delivered without its message {skipped}"));
         }
     };
@@ -375,9 +385,9 @@ mod tests {
     fn a_torn_transaction_is_detected_when_the_incomplete_partition_continues() {
         let mut atomicity = Atomicity::default();
         // Partition 0 is read first. Partition 1 lacks message 3, and the transaction from 4 to 5 was aborted.
-        for (sequence, bounds) in [(0, (0, 1)), (2, (2, 3)), (6, (6, 7)), (1, (0, 1))] {
-            assert_eq!(atomicity.observe(sequence, bounds, 2), None);
+        for (sequence, (first, last)) in [(0, (0, 1)), (2, (2, 3)), (6, (6, 7)), (1, (0, 1))] {
+            assert_eq!(atomicity.observe(sequence, Transaction { first, last }, 2), None);
         }
-        assert_eq!(atomicity.observe(7, (6, 7), 2), Some(3));
+        assert_eq!(atomicity.observe(7, Transaction { first: 6, last: 7 }, 2), Some(3));
     }
 }
