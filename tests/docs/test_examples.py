@@ -53,7 +53,7 @@ class Example(unittest.TestCase):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="warren-docs-")))
         self.addCleanup(self.stop_clusters)
         self.ports = free_ports()
-        self.bin = self.home / ".cache/warren/target/release"
+        self.bin = self.home / ".cache/warren/target/quick"
         self.bin.mkdir(parents=True)
         (self.bin / "warren").symlink_to(WARREN)
         (self.home / "deploy").symlink_to(ROOT / "deploy")
