@@ -104,8 +104,8 @@ impl<H: Host> Context<H> {
         self.may_write() && self.archiver.state.lock().deletion_allowed_until > Some(Instant::now())
     }
 
-    /// No restore needs a state of this queue from before this time. It follows the restore
-    /// window, which passes neither the queue's point nor a jump of the clock.
+    /// No restore needs a state of this queue from before this time. It follows the restore window, which passes
+    /// neither the queue's point nor a jump of the clock.
     pub(crate) fn cutoff(&self, queue: QueueId) -> WallTime {
         let since = self.archiver.state.lock().horizon.partial.since_for(queue);
         self.cutoff_from(since)

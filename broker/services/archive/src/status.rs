@@ -58,7 +58,6 @@ pub struct Horizon {
 /// The start of the restore window for the queues whose restorable points have reached it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartialWindow {
-    /// The start.
     since: WallTime,
     /// Ascending ranges that include all queues whose points are earlier.
     stalled: Vec<RangeInclusive<QueueId>>,

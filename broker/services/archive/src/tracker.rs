@@ -1,4 +1,4 @@
-//! Decides when a queue needs work, and up to which time it is restorable. Times are milliseconds since 1970.
+//! Decides when a queue needs work, and up to which time it is restorable.
 
 use std::time::Duration;
 

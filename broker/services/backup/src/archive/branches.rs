@@ -19,8 +19,8 @@ use super::{ArchiveError, rfc3339};
 pub(super) struct Branches {
     /// The heads that no later head continues, newest first.
     abandoned: Vec<Head>,
-    /// The time up to which the leader of each epoch has archived its log. If it has
-    /// rewound its archive, this is the time of its oldest head.
+    /// The time up to which the leader of each epoch has archived its log. If it has rewound its archive, this is
+    /// the time of its oldest head.
     points: BTreeMap<u64, WallTime>,
     /// The ends of the earlier heads that the newest one continues, and that were complete at the time.
     ends: Vec<CompleteEnd>,

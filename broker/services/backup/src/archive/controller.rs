@@ -138,8 +138,7 @@ pub(super) struct Controller<'a> {
     /// The index of the catalog that the newest manifest and `placement` reflect.
     applied: Option<u64>,
     placement: Arc<Placement>,
-    /// An earlier placement. Reports would never catch up with the newest one while clients keep
-    /// declaring queues.
+    /// An earlier placement. Reports would never catch up with the newest one while clients keep declaring queues.
     awaited: Option<DatedPlacement>,
     /// The number of consecutive rounds in which a queue was not covered.
     stalled_rounds: u32,
@@ -514,8 +513,8 @@ impl<'a> Controller<'a> {
 
     /// Deletes the documents that the written marker does not refer to, and that are older than its window.
     ///
-    /// `self.marker` must have been written in this round, because its predecessor may refer to those documents. Nothing
-    /// is deleted unless the permission from [`Self::compare_markers`] still holds after the listings.
+    /// `self.marker` must have been written in this round, because the previous marker may refer to those documents.
+    /// Nothing is deleted unless the permission from [`Self::compare_markers`] still holds after the listings.
     async fn sweep(&self, mut markers: BTreeMap<String, Vec<String>>) -> Result<(), BucketError> {
         let Marker { cluster, since, ref manifests, ref authors, .. } = self.marker;
         markers.retain(|directory, _| self.others.get(directory).is_some_and(|other| other.time < since));

@@ -360,12 +360,10 @@ impl RestorePoints {
             let newest = reports.into_values().filter_map(|report| report.verdict).max_by_key(|verdict| verdict.term);
             let previous_window = self.known.lock().verdict.window;
             self.known.lock().update(nodes, newest);
-            let window = self.known.lock().verdict.window;
-            let may_delete_until = self.known.lock().verdict.may_delete_until;
-            let horizon = self.known.lock().verdict.horizon();
-            self.archiver.allow_deletion(may_delete_until.since(cluster_time()), horizon);
-            if window != previous_window {
-                saved.save(window).await;
+            let verdict = self.known.lock().verdict.clone();
+            self.archiver.allow_deletion(verdict.may_delete_until.since(cluster_time()), verdict.horizon());
+            if verdict.window != previous_window {
+                saved.save(verdict.window).await;
             }
             clock::tick(self.step()).await;
         }
