@@ -474,7 +474,7 @@ mod tests {
         let mut producers = Producers::default();
         let producer = warren_message::Producer { name: "p".into(), epoch: 1, sequence: 7, allows_gaps: true };
         let transaction = warren_message::Transactional { producer: 1, epoch: 1, part: warren_message::Part::Data };
-        producers.record(b"p", (Some(&producer), Some(transaction)), 3, Offset(90));
+        producers.record(b"p", Some(&producer), Some(transaction), 3, Offset(90));
         [
             Note::Counters(Box::new(Counters { stored: 9, engine: [5; 5], ..Counters::default() })),
             Note::Purges(vec![Purge { from, request: 4, messages: 300 }]),

@@ -154,8 +154,8 @@ impl<T: Element + Ord> PackedSet<T> {
             lower.shrink_to_fit();
             self.chunks.insert(chunk + 1, upper);
             if index >= at {
-                chunk = chunk + 1;
-                index = index - at;
+                chunk += 1;
+                index -= at;
             }
         }
         let elements = self.chunks.load(chunk);
