@@ -112,7 +112,7 @@ impl Drill {
             match baseline.review(cluster, self.timeout, &self.interrupts) {
                 Ok(reviewed) => findings = reviewed,
                 Err(error) => {
-                    failures.push(format!("the drill cannot know whether applications have lost messages: {error}"))
+                    failures.push(format!("the drill cannot know whether applications have lost messages: {error}"));
                 }
             }
         }

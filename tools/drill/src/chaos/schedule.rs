@@ -449,7 +449,7 @@ impl Schedule {
         let mut start = 0;
         while attempts > 0 && size > 0 {
             if start >= self.step.len() {
-                size = size / 2;
+                size /= 2;
                 start = 0;
                 continue;
             }
