@@ -81,7 +81,9 @@ impl Declarations {
         let mut queues = ShortLivedQueues { has_unnamed, ..ShortLivedQueues::default() };
         for Declaration { name, .. } in self.durable.iter().filter(|it| it.id >= first && was_deleted(it.id)) {
             match name {
-                Some(ScopedName { vhost, name }) => queues.named.push((vhost.clone(), name.clone())),
+                Some(ScopedName { vhost, name }) => {
+                    queues.named.insert((vhost.clone(), name.clone()));
+                }
                 None => queues.has_unnamed = true,
             }
         }
