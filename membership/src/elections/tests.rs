@@ -136,7 +136,7 @@ fn elections_repeat_with_backoff_until_there_is_a_leader() {
     assert!(world.campaigns_at(seen, seen + 60_000).unwrap() >= seen + 1_000);
     // When the next leader dies, the backoff has been reset.
     world.leader = Some(OTHER);
-    world.term = world.term + 1;
+    world.term += 1;
     world.last_contact = 100_000;
     world.live = vec![ME, OTHER];
     world.poll(100_000);
