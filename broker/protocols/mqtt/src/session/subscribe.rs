@@ -160,8 +160,8 @@ impl Session {
                     slots.push((None, options.qos));
                     continue;
                 }
-                *new_count = *new_count + 1;
-                *new_weight = *new_weight + weight(filter);
+                *new_count += 1;
+                *new_weight += weight(filter);
                 steps.extend(is_shared.then(|| Step::DropAbandonedGroup(filter.clone())));
             }
             let index = *indexes.entry(filter.clone()).or_insert_with(|| {
