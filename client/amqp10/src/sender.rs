@@ -94,8 +94,8 @@ impl Sender {
     fn transfer(&mut self, head: &mut &[u8], rest: &mut Bytes) -> bool {
         while self.session.has_window() && (self.is_incomplete || self.credit > 0) {
             if !self.is_incomplete {
-                self.begun = self.begun + 1;
-                self.credit = self.credit - 1;
+                self.begun += 1;
+                self.credit -= 1;
                 self.delivery_count = self.delivery_count.wrapping_add(1);
             }
             let delivery_id = (self.begun - 1) as u32;

@@ -102,8 +102,8 @@ impl Buf for WriteBuffer {
         while let Some(chunk) = self.chunks.front_mut() {
             let taken = count.min(chunk.len());
             chunk.advance(taken);
-            count = count - taken;
-            self.chunked = self.chunked - taken;
+            count -= taken;
+            self.chunked -= taken;
             if !chunk.is_empty() {
                 return;
             }

@@ -196,7 +196,7 @@ fn search(first: u64, holds: impl Fn(u64) -> Result<bool, StoreError>) -> Result
         }
         low = high + 1;
         high = high.saturating_add(step);
-        step = step * 2;
+        step *= 2;
     }
     while low < high {
         let middle = low + (high - low) / 2;

@@ -213,7 +213,7 @@ impl Clients {
             Step::Begin | Step::Write(_) if actor > 0 && self.rng.below(12) == 0 => {
                 let writer = &mut self.writers[actor];
                 writer.step = Step::End(Part::Abort);
-                writer.epoch = writer.epoch + 1;
+                writer.epoch += 1;
                 writer.sequence = 0;
                 self.current[actor].0 += 1;
             }

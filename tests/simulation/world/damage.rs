@@ -117,7 +117,7 @@ impl World {
         self.crash(node, down);
         let it = &mut self.nodes[node];
         damage(&mut it.disk);
-        it.incarnation = it.incarnation + 1_000;
+        it.incarnation += 1_000;
         it.boot = 1;
         it.stored = 0;
         // The catalog learns of the new disk before anybody counts on the old one.

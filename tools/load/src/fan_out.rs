@@ -214,7 +214,7 @@ async fn receive(
                 continue;
             }
             next = stamp.sequence + 1;
-            delivered = delivered + 1;
+            delivered += 1;
             if let Some((latencies, now)) = &mut sample {
                 latencies.record(now.saturating_sub(stamp.intended));
             }

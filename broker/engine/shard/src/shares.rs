@@ -209,7 +209,7 @@ impl Shares {
             while donor.target > 1
                 && let Some(taker) = takers.next()
             {
-                donor.target = donor.target - 1;
+                donor.target -= 1;
                 taker.target = 1;
             }
         }
@@ -319,8 +319,8 @@ mod tests {
             }
             let Some(share) = queue.share else { return };
             while queue.ready > 0 && queue.unacked < share.limit {
-                queue.ready = queue.ready - 1;
-                queue.unacked = queue.unacked + 1;
+                queue.ready -= 1;
+                queue.unacked += 1;
                 queue.to_channel.push_back(ToChannel::Delivery);
             }
             if share.is_contended && queue.reported.replace(queue.ready > 0) != Some(queue.ready > 0) {

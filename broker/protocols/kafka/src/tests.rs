@@ -149,7 +149,7 @@ async fn idle_partitions_cause_no_requests_to_their_streams() {
             let response = consumer.response::<fetch::Request>(&header).await;
             if has_session {
                 request.session_id = response.session_id;
-                request.session_epoch = request.session_epoch + 1;
+                request.session_epoch += 1;
                 request.topics.clear();
             }
             let has_records = |topic: &&fetch::TopicResponse| topic.partitions[0].records.as_ref().unwrap().size() > 0;
@@ -184,7 +184,7 @@ async fn an_unused_fetch_session_is_evicted() {
         let response = client.response::<fetch::Request>(&header).await;
         assert_eq!(response.error_code, expected);
         request.session_id = response.session_id;
-        request.session_epoch = request.session_epoch + 1;
+        request.session_epoch += 1;
     }
 }
 

@@ -99,8 +99,8 @@ impl Chunks {
             if count > 0 && (bytes > max_bytes || total + entries > u64::from(MAX_ENTRIES)) {
                 break;
             }
-            count = count + 1;
-            total = total + entries;
+            count += 1;
+            total += entries;
             next = stored.end();
         }
         let messages = (next.0 - offset.0) as u32;

@@ -324,8 +324,8 @@ mod tests {
             now = flow.wake().unwrap();
             let published = publish(&mut flow, [], now).len() as u64;
             assert_eq!(published, 1, "a blocked route is probed with one message");
-            number = number + 1;
-            tries = tries + 1;
+            number += 1;
+            tries += 1;
             flow.answered(number..=number, false);
             flow.settle(now);
         }

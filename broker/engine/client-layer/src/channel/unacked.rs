@@ -192,7 +192,7 @@ impl Unacked {
             let age = now.since(delivery.at);
             let stalled = self.settled_at.map_or(age, |at| now.since(at).min(age));
             let holdings = all.entry(consumer).or_insert(Holdings { count: 0, oldest: age, newest: age, stalled });
-            holdings.count = holdings.count + 1;
+            holdings.count += 1;
             holdings.newest = age;
         }
         all

@@ -94,8 +94,8 @@ impl Stream {
         for (_, message) in &import.messages {
             let max_size = clients.settings.max_message_size;
             OperationError::check_size("message", message.body.len() as u64, max_size).map_err(too_large)?;
-            span = span + message.span();
-            bytes = bytes + message.weight();
+            span += message.span();
+            bytes += message.weight();
         }
         self.0.streams.account().charge(span, bytes);
         let bounds = self.ask(Verb::Write, NamedRequest::Import(Box::new(import)), |answer| match answer {

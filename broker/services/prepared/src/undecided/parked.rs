@@ -63,8 +63,8 @@ impl Parked {
         let (tag, fingerprint, size) = self.waiting.pop_front()?;
         self.fingerprints.remove(fingerprint);
         for (count, bytes) in [self.requeued.entry(fingerprint).or_default(), &mut self.expected] {
-            *count = *count + 1;
-            *bytes = *bytes + size;
+            *count += 1;
+            *bytes += size;
         }
         Some(tag)
     }
