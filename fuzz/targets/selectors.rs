@@ -16,7 +16,8 @@ static ALLOCATOR: Cap<System> = Cap::new(System, 256 << 20);
 
 fuzz_target!(|input: &[u8]| {
     let (text, rest) = input.iter().position(|byte| *byte == 0).map_or((input, &[][..]), |at| (&input[..at], &input[at + 1..]));
-    let (Ok(text), rest) = (std::str::from_utf8(text), Bytes::copy_from_slice(rest)) else { return };
+    let Ok(text) = std::str::from_utf8(text) else { return };
+    let rest = Bytes::copy_from_slice(rest);
     for dialect in [Dialect::Jms, Dialect::Sql] {
         let Ok(selector) = Selector::parse(dialect, text) else { continue };
         for value in [Value::Bytes(rest.clone()), Value::Integer(i128::MIN), Value::Float(f64::NAN)] {

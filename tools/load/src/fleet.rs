@@ -128,7 +128,8 @@ async fn stay_connected(
     permits: Arc<Semaphore>,
     events: mpsc::Sender<(Instant, Event)>,
 ) {
-    let (id, Some((mut uri, others))) = (unique_id(), plan.uris.split_first()) else { return };
+    let id = unique_id();
+    let Some((mut uri, others)) = plan.uris.split_first() else { return };
     let mut fallbacks = others.iter().cycle().skip(number % others.len().max(1));
     let mut has_connected = false;
     // The receiver is dropped only together with this task.

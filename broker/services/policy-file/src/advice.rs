@@ -44,7 +44,8 @@ impl Nodes {
             Mode::PrimaryBackup(settings) => settings.min_in_sync,
         };
         // Other nodes substitute for listed ones that do not exist, so only the size of the cluster matters.
-        let (MinInSync::Count(minimum), usable) = (minimum, self.storing) else { return None };
+        let MinInSync::Count(minimum) = minimum else { return None };
+        let usable = self.storing;
         (minimum as usize > usable).then(|| {
             format!(
                 "policy {:?}: min-in-sync is {minimum}, but the cluster has only {} for its queues, so new queues \
