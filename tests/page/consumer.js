@@ -45,7 +45,8 @@ export function consume(address, { name, queue, prefetch }, handle = () => {}) {
     socket.on('data', (data) => {
       input = Buffer.concat([input, data]);
       while (input.length >= 7 && input.length >= input.readUInt32BE(3) + 8) {
-        const [type, payload] = [input[0], input.subarray(7, 7 + input.readUInt32BE(3))];
+        const type = input[0];
+        const payload = input.subarray(7, 7 + input.readUInt32BE(3));
         input = input.subarray(payload.length + 8);
         if (type === 1) methods[`${payload.readUInt16BE(0)}.${payload.readUInt16BE(2)}`]?.(payload.subarray(4));
         else if (type === 3) deliver(payload.toString(), deliveryTag);

@@ -420,7 +420,8 @@ test('start and cancel a rebalance, and decommission a node', async (t) => {
     for (let nth = 0; nth < 3; nth += 1) await grown.api('POST', 'exchanges/%2F/amq.default/publish', message);
   }
   await grown.up('--nodes', '4', '--amqp-port', '0', '--http-port', '0');
-  const [other, http] = [await open(browser), grown.nodes[0].http];
+  const other = await open(browser);
+  const http = grown.nodes[0].http;
   t.after(() => other.context().close());
   const click = (name) => other.getByRole('button', { name, exact: true }).click();
   await login(other, http);
@@ -594,7 +595,8 @@ test('actions are offered only in the virtual hosts where the user has permissio
   await cluster.api('PUT', 'users/watcher', { password: 'watcher', tags: 'monitoring,policymaker' });
   await cluster.api('PUT', 'permissions/own/watcher', all);
   const other = await open(browser);
-  const [requested, refused] = [[], []];
+  const requested = [];
+  const refused = [];
   await login(other, base(), 'watcher', 'watcher');
   await other.getByRole('option', { name: 'foreign' }).waitFor({ state: 'attached' });
   await settled(other);

@@ -1,7 +1,10 @@
 // Node's amqplib at work: see README.md.
 const amqp = require("amqplib");
 
-const [what, uri, queue, count] = [process.argv[2], process.argv[3], process.argv[4], Number(process.argv[5])];
+const what = process.argv[2];
+const uri = process.argv[3];
+const queue = process.argv[4];
+const count = Number(process.argv[5]);
 const body = (number) => Buffer.from(`${number} ${"x".repeat(number % 997)}`);
 
 function fail(why) {

@@ -4,7 +4,9 @@ const rhea = require("rhea");
 const [address, queue, count] = process.argv.slice(2);
 const WINDOW = 50;
 const received = new Set();
-let [sent, accepted, total] = [0, 0, null];
+let sent = 0;
+let accepted = 0;
+let total = null;
 
 const endpoint = address.startsWith("ws:")
   ? { connection_details: rhea.websocket_connect(require("ws"))(address, ["amqp"]) }

@@ -97,7 +97,9 @@ function findings(view, unwell, broken, site, archive) {
   const found = site ? standby(site) : [];
   const add = (/** @type {Finding['level']} */ level) => (/** @type {Child} */ summary, /** @type {Child} */ advice) =>
     found.push({ level, summary, advice });
-  const [bad, warn, note] = [add('bad'), add('warn'), add('note')];
+  const bad = add('bad');
+  const warn = add('warn');
+  const note = add('note');
   const nodes = /** @type {any[]} */ (view.nodes);
   const down = nodes.filter((node) => !node.alive).map((node) => node.name);
   if (view.outage) bad(`${view.answered_by} is not serving clients`, view.outage);

@@ -89,7 +89,8 @@ export function local(rows, order, text = (row) => row.name) {
     const value = (/** @type {any} */ row) => at(row, sort) ?? '';
     const sign = desc ? -1 : 1;
     found.sort((a, b) => {
-      const [one, other] = [value(a), value(b)];
+      const one = value(a);
+      const other = value(b);
       return (
         sign *
         (typeof one === 'number' && typeof other === 'number' ? one - other : String(one).localeCompare(String(other)))

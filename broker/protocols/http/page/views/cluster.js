@@ -54,13 +54,12 @@ function picture(nodes, sites) {
     const spread = 1 + Math.max(0, sorted.length - 4) / 6;
     return { node, size, x: alone * Math.cos(angle) * 165 * spread, y: alone * Math.sin(angle) * 125 * spread };
   });
-  const [left, right, top, bottom] = [
-    Math.min(...places.map((at) => at.x)) - ROOM,
-    Math.max(...places.map((at) => at.x)) + ROOM,
-    Math.min(...places.map((at) => at.y)) - ROOM + 14,
-    Math.max(...places.map((at) => at.y)) + ROOM + 26,
-  ];
-  const [width, height] = [right - left + (sites.length ? 260 : 0), Math.max(bottom - top, sites.length * 76)];
+  const left = Math.min(...places.map((at) => at.x)) - ROOM;
+  const right = Math.max(...places.map((at) => at.x)) + ROOM;
+  const top = Math.min(...places.map((at) => at.y)) - ROOM + 14;
+  const bottom = Math.max(...places.map((at) => at.y)) + ROOM + 26;
+  const width = right - left + (sites.length ? 260 : 0);
+  const height = Math.max(bottom - top, sites.length * 76);
   const siteAt = (/** @type {number} */ nth) => top + ((nth + 0.5) / sites.length) * height;
   const text = (
     /** @type {number} */ x,

@@ -132,7 +132,8 @@ function tools(queue, messages, chosen) {
 /** @param {string} vhost @param {string} name */
 export default function contents(vhost, name) {
   const { query } = here();
-  const [after, id] = [query.get('after'), query.get('id')];
+  const after = query.get('after');
+  const id = query.get('id');
   const search = { state: query.get('state') ?? '', selector: query.get('selector') ?? '' };
   const draft = { ...search };
   /** @type {Set<string>} */

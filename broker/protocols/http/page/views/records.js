@@ -203,7 +203,8 @@ export default function records(vhost, name) {
     key: query.get('key') ?? '',
     format: query.get('format') ?? 'text',
   };
-  const [draft, isSingle] = [{ ...search }, query.has('single')];
+  const draft = { ...search };
+  const isSingle = query.has('single');
   const find = async () => {
     try {
       const found = await get(path`streams/${vhost}/${name}/records`, {
