@@ -4,7 +4,7 @@ import unittest
 
 from tests.mqtt.brokers import MqttCluster, Scope
 from tests.mqtt.cases.resends import assert_resent, leave_in_flight
-from tests.mqtt.packets import V5
+from tests.mqtt.packets import V5, Kind
 from tests.mqtt.test_server import OnOneNode
 from tests.support.cluster import LONG_LEASE, eventually, in_sync
 
@@ -57,6 +57,20 @@ class Resends(OnOneNode):
         client.subscribe("secret/event", 2).disconnect()
         self.restrict("revoked", ".*", "topic$")
         t.assert_drained(t.session(login=login, present=True))
+
+    def test_a_retained_value_is_released_before_a_newer_message(self):
+        """A client may pass on a QoS 2 message only at its PUBREL, and would then end with the older value (MQTT-4.6.0-4)."""
+        t = self.t
+        t.connect().publish(t.topic, b"old", 2, retain=True)
+        client = t.session().subscribe(t.topic, 2)
+        messages = [client.next(), leave_in_flight(t, client)]
+        for message in messages:
+            client.ack(Kind.PUBREC, message.id)
+            client.expect(Kind.PUBREL, message.id)
+        client.disconnect()
+        client = t.session(present=True)
+        for message in messages:
+            client.expect(Kind.PUBREL, message.id)
 
     def test_many_new_subscriptions_leave_room_for_a_lowered_one(self):
         t = self.t

@@ -40,7 +40,7 @@ pub(super) struct State {
     /// The `PUBREL` and `PUBCOMP` packets, each with the change that must be stored first.
     pub(super) gated: VecDeque<(Ticket, Packet)>,
     pub(super) replays: Replays,
-    /// The deliveries of the previous connection that are still to be completed: `PUBREL` packets, then retained messages.
+    /// The deliveries of the previous connection that are still to be completed: `PUBREL` packets and retained messages.
     pub(super) releases: VecDeque<Offset>,
     pub(super) resends: VecDeque<Unacknowledged>,
     /// Direct messages that wait for the answers to the client's own publishes among them.
@@ -246,7 +246,10 @@ impl Sink for Encoder<'_> {
             Ok(Next::Continue) => {}
             Ok(Next::Read) => state.must_read = true,
             Ok(Next::Resume(unfinished)) => state.resume(unfinished),
-            Err(fault) => (state.fault, state.is_closing) = (Some(fault), true),
+            Err(fault) => {
+                state.fault = Some(fault);
+                state.is_closing = true;
+            }
         }
     }
 }
@@ -337,7 +340,9 @@ impl Session {
     fn catch_up(&mut self) -> bool {
         let State { releases, resends, replays, subscriptions, outbound, .. } = &mut self.state;
         let out = &mut self.wire.out;
-        if let Some(offset) = releases.pop_front() {
+        // A client may pass on a message only at its `PUBREL`, and must not end with a retained value that is outdated.
+        let is_retained_released = resends.front().is_some_and(|resend| resend.is_released);
+        if !is_retained_released && let Some(offset) = releases.pop_front() {
             let selection = Selection { qos: QoS::ExactlyOnce, ..Selection::default() };
             outbound.send(
                 out,

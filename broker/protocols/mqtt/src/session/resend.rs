@@ -30,6 +30,8 @@ impl State {
             // The next connection would not know of the revocation.
             self.progress.require();
         }
+        // Released messages move to the front, in their order.
+        messages.sort_by_key(|message| !message.is_released);
         self.releases = self.progress.incomplete().collect();
         self.resends = messages.into();
         self.replays.extend(replays);
