@@ -201,7 +201,12 @@ pub(crate) async fn adopt_cluster(core: &Arc<Core>, cluster: ClusterId) -> Resul
     stored.map_err(|error| MembershipError::Catalog(error.to_string()))??;
     core.peers.set_cluster(cluster);
     if let Some(gossip) = core.gossip() {
-        gossip.update_record(|record| (record.cluster, record.former_peers) = (Some(cluster.0), Vec::new())).await;
+        gossip
+            .update_record(|record| {
+                record.cluster = Some(cluster.0);
+                record.former_peers = Vec::new();
+            })
+            .await;
     }
     Ok(())
 }

@@ -41,9 +41,15 @@ fn settings(history: &History) -> Settings {
             Setting::DrainTimeout(ms) => settings.drain_timeout = ms * MS,
             Setting::ReviewDelay(ms) => settings.review_delay = ms * MS,
             Setting::MovedRetention(ms) => settings.moved_retention = ms * MS,
-            Setting::WindowBytes(bytes) => (replica.window_bytes, replica.catch_up_bytes) = (bytes, bytes / 4),
+            Setting::WindowBytes(bytes) => {
+                replica.window_bytes = bytes;
+                replica.catch_up_bytes = bytes / 4;
+            }
             Setting::TailBytes(bytes) => replica.tail_bytes = bytes,
-            Setting::BatchBytes(bytes) => (replica.batch_bytes, replica.read_bytes) = (bytes, bytes),
+            Setting::BatchBytes(bytes) => {
+                replica.batch_bytes = bytes;
+                replica.read_bytes = bytes;
+            }
             Setting::EntryBytes(bytes) => replica.entry_bytes = bytes,
             Setting::CheckpointBytes(bytes) => replica.checkpoint_bytes = bytes,
             Setting::CheckpointEntries(entries) => replica.checkpoint_entries = entries,

@@ -347,7 +347,10 @@ impl Restore<'_> {
                     Err(ClientError::Refused { status: 404, .. }) => {
                         outcome.error = Some("the queue does not exist: restore its definitions too".to_owned());
                     }
-                    Err(error) => (outcome.error, outcome.is_count_partial) = (Some(error.to_string()), true),
+                    Err(error) => {
+                        outcome.error = Some(error.to_string());
+                        outcome.is_count_partial = true;
+                    }
                 },
             }
         }

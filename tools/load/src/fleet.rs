@@ -116,8 +116,14 @@ impl Fleet {
     fn count(&mut self, event: Event, report: &mut FleetReport) {
         match event {
             Event::Connected => self.connected += 1,
-            Event::Lost => (self.connected, report.lost) = (self.connected - 1, report.lost + 1),
-            Event::Failed(error) => (report.failed, report.last_error) = (report.failed + 1, Some(error.to_string())),
+            Event::Lost => {
+                self.connected -= 1;
+                report.lost += 1;
+            }
+            Event::Failed(error) => {
+                report.failed += 1;
+                report.last_error = Some(error.to_string());
+            }
         }
     }
 }

@@ -313,7 +313,10 @@ mod tests {
         fn lead(&mut self, nth: usize) {
             let queue = &mut self.queues[nth];
             match queue.to_leader.pop_front() {
-                Some(Some(share)) => (queue.share, queue.reported) = (Some(share), None),
+                Some(Some(share)) => {
+                    queue.share = Some(share);
+                    queue.reported = None;
+                }
                 Some(None) => queue.unacked -= 1,
                 None => {}
             }

@@ -176,7 +176,10 @@ impl Replays {
                 Current::Searching(_) => return None,
                 Current::Sending(messages) => match messages.pop() {
                     Some(retained) => break retained,
-                    None => (self.current, _) = (Current::NotStarted, self.pending.pop_front()),
+                    None => {
+                        self.current = Current::NotStarted;
+                        self.pending.pop_front();
+                    }
                 },
             }
             if self.pending.is_empty() {

@@ -99,7 +99,10 @@ impl Reader<'_> {
         let (mut line, mut column) = self.position;
         for byte in &self.text[self.counted..self.at] {
             match byte {
-                b'\n' => (line, column) = (line + 1, 1),
+                b'\n' => {
+                    line += 1;
+                    column = 1;
+                }
                 // Columns count characters, so continuation bytes of UTF-8 do not count.
                 0x80..0xc0 => {}
                 _ => column += 1,

@@ -106,7 +106,10 @@ fn invalid_batches_are_rejected() {
         edited(|bytes| bytes[at::LAST_OFFSET_DELTA + 3] = 9),
         edited(|bytes| bytes[at::BASE_SEQUENCE] = 0xff),
         edited(|bytes| bytes.push(0)),
-        edited(|bytes| (bytes[at::LAST_OFFSET_DELTA + 3], bytes[at::COUNT + 3]) = (3, 4)),
+        edited(|bytes| {
+            bytes[at::LAST_OFFSET_DELTA + 3] = 3;
+            bytes[at::COUNT + 3] = 4;
+        }),
     ];
     for batch in invalid {
         assert!(matches!(batch.validate(), Err(BatchError::Invalid(_))), "{batch:?}");

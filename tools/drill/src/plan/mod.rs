@@ -190,7 +190,10 @@ impl Plan {
                     return invalid("`grow` cannot follow `shrink`, or be combined with `network` or `disk`");
                 }
                 Step::Grow { to } if to > nodes => nodes = to,
-                Step::Shrink { to } if to < nodes => (nodes, has_shrunk) = (to, true),
+                Step::Shrink { to } if to < nodes => {
+                    nodes = to;
+                    has_shrunk = true;
+                }
                 Step::Grow { to } | Step::Shrink { to } => {
                     return invalid(&format!("a step to {to} nodes does not fit a cluster of {nodes}"));
                 }

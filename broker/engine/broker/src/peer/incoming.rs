@@ -70,7 +70,10 @@ impl Incoming {
             changed.mark_unchanged();
             match links.peers.messages(*from, *stream, decoded, permit).map_err(stale)? {
                 Taken::Yes => return Ok(()),
-                Taken::NotYet(messages, returned) => (decoded, permit) = (messages, returned),
+                Taken::NotYet(messages, returned) => {
+                    decoded = messages;
+                    permit = returned;
+                }
             }
             changed.changed().await.map_err(removed)?;
         }

@@ -126,7 +126,10 @@ impl Operations {
 
     /// Declares the fields of the operation's body, which is a form.
     pub(crate) fn form(self, form: &'static [Field]) -> Self {
-        self.last(|operation| (operation.body, operation.media) = (form, "application/x-www-form-urlencoded"))
+        self.last(|operation| {
+            operation.body = form;
+            operation.media = "application/x-www-form-urlencoded";
+        })
     }
 
     /// Returns the router, in which every handler is behind its rule, the methods of each path, the OpenAPI document, and a page that

@@ -244,7 +244,10 @@ fn groups_agree_on_each_generation_and_become_stable_after_crashes_and_failovers
             match random.random_range(0..60) {
                 0 => members[nth] = fresh(nth),
                 1 => _ = world.group.leave(&members[nth].joined.member_id, None, world.now),
-                2 => (members[nth].waits_for, members[nth].is_assigned) = (None, false),
+                2 => {
+                    members[nth].waits_for = None;
+                    members[nth].is_assigned = false;
+                }
                 3 => world.fail_over(),
                 4 => world.pass(random.random_range(0..12_000)),
                 _ => members[nth].step(&mut world, &mut leaders),
