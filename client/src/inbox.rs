@@ -11,7 +11,8 @@
 //!
 //! let inbox = Inbox::open(Postgres::new(pool.clone()), "invoices").await?;
 //! let running = broker.consumer("orders").run(move |order| {
-//!     let (inbox, pool) = (inbox.clone(), pool.clone());
+//!     let inbox = inbox.clone();
+//!     let pool = pool.clone();
 //!     async move {
 //!         let mut transaction = pool.begin().await?;
 //!         if inbox.admit(&mut transaction, &order).await? {
