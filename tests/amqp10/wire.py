@@ -332,7 +332,7 @@ class Sender(Link):
         while self.limit <= self.count:
             self.await_credit()
         number = self.client.deliveries
-        self.count = self.count + 1
+        self.count += 1
         self.client.deliveries += 1
         for start in range(0, max(len(payload), 1), part):
             first = {"id": number, "tag": b"%d" % number, "format": 0} if start == 0 else {}

@@ -46,7 +46,7 @@ class Fetcher(wire.Client):
         response = self.raw(*arguments, **fields)
         assert response["error_code"] == "NONE", response
         self.session_id = response["session_id"]
-        self.epoch = self.epoch + 1
+        self.epoch += 1
         return {it["partition_index"]: it["error_code"] if it["error_code"] != "NONE" else (
             it["log_start_offset"], it["last_stable_offset"], it["high_watermark"],
             [record["offset"] for batch in it["records"] for record in batch["records"]],

@@ -142,7 +142,7 @@ class Publisher(Worker):
         if packet.reason >= 0x80:
             self.events[f"rejected with {packet.reason:#x}"] += 1
             return
-        self.progress = self.progress + 1
+        self.progress += 1
         self.highest = message.number
         if not self.retain:
             self.history.due.add(message)

@@ -76,7 +76,7 @@ class Client:
                     break
                 except CONNECTION_ERRORS:
                     self.connection = None
-                    self.broken = self.broken + 1
+                    self.broken += 1
                     if time.monotonic() > began + 60:
                         raise
                     time.sleep(0.1)

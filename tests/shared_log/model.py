@@ -50,7 +50,7 @@ class Model:
         """The marker takes one offset."""
         self.records = dict(sorted((self.records | (self.pending if commit else {})).items()))
         self.pending = {}
-        self.end = self.end + 1
+        self.end += 1
 
     @property
     def stable(self) -> int:

@@ -98,6 +98,8 @@ class Producer:
     # The accepted batches of this epoch and of the previous one, by topic and partition.
     sent: dict = dataclasses.field(default_factory=dict)
     sent_before: dict = dataclasses.field(default_factory=dict)
+    # The topics and partitions that have accepted a first batch of this epoch with a sequence above 0.
+    started_late: set = dataclasses.field(default_factory=set)
     # The open transaction's partitions as topic and index, and its offsets as topic, index and group.
     added: set = dataclasses.field(default_factory=set)
     # The groups in which a client has committed an offset after the open transaction did.
@@ -107,9 +109,10 @@ class Producer:
         return {"producer_id": Symbol("producer", self.name), "producer_epoch": Symbol("epoch", self.name, -is_stale)}
 
     def begin_epoch(self) -> None:
-        self.epochs = self.epochs + 1
+        self.epochs += 1
         self.sent_before = self.sent
         self.sent = {}
+        self.started_late = set()
         self.added = set()
         self.overtaken = set()
 
@@ -433,12 +436,16 @@ class Program:
             return (yield from self.send(topic, index, sent[-1 - back], case, versions, **fields))
         case = "" if case == "repeat" else "first sequence above 0" if case == "gap" and not sent else case
         sequence = sum(len(it.records) for it in sent) + (3 if case in ("gap", "first sequence above 0") else 0)
+        if case == "first sequence above 0" and (topic, index) in producer.started_late:
+            case = "reused sequence"
         new = self.batch()
         new = dataclasses.replace(new, producer=(*producer.identity(case == "stale epoch").values(), sequence),
                                   attributes=new.attributes | 0x10 * producer.is_transactional)
         is_accepted = yield from self.send(topic, index, new, case, versions, **fields)
         if is_accepted and not case:
             sent.append(new)
+        if is_accepted and case == "first sequence above 0":
+            producer.started_late.add((topic, index))
         return is_accepted
 
     def produce_idempotently(self):
