@@ -113,8 +113,10 @@ async fn relay<S: Store + inbox::Store + Clone>(options: &Options, store: S) -> 
     tokio::spawn(monitor::serve(listener, options.outbox.clone(), reports));
     let stop = stop_signal()?;
     tokio::pin!(stop);
+    // Without the box, the type of `main`'s future would exceed the compiler's nesting limit.
+    let opening = Box::pin(open(options, store.clone(), &report));
     let (broker, outbox) = tokio::select! {
-        opened = open(options, store.clone(), &report) => opened?,
+        opened = opening => opened?,
         () = &mut stop => return Ok(()),
     };
     tracing::info!(outbox = options.outbox, "the relay is running");
