@@ -23,6 +23,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--allow-empty", action="store_true", help="succeed even if no test is selected")
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Lets `-k` also match a part of the dotted name, such as `Crash.test_resends`."""
+    item.extra_keyword_matches.add(item.nodeid.replace(".py::", ".").replace("::", ".").replace("/", "."))
+
+
 def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.getoption("allow_empty"):
         session.exitstatus = pytest.ExitCode.OK

@@ -18,4 +18,5 @@ if [[ -z ${PACKAGE:-} ]]; then
     read -r PACKAGE <<<"$packages"
 fi
 debian=$("${root[@]}" tests/packages/debian.sh)
-"${isolated[@]}" env "WARREN=$WARREN" "PACKAGE=$PACKAGE" "DEBIAN=$debian" "$PYTHON" -B -m pytest "$@"
+"${isolated[@]}" env "WARREN=$WARREN" "PACKAGE=$PACKAGE" "DEBIAN=$debian" "PYTEST_TIMEOUT=${PYTEST_TIMEOUT:-14400}" \
+    "$PYTHON" -B -m pytest "$@"

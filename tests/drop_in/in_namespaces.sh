@@ -19,7 +19,7 @@ if ! "${isolated[@]}" --net ip link add name lan type bridge; then
     exit
 fi
 debian=$("${root[@]}" tests/packages/debian.sh)
-python=(env "WORK=$work" "DEBIAN=$debian" "LAYERS=$cache/warren/layers" "RENDERED=${RENDERED:-}" "$PYTHON" -B)
+python=(env "PYTEST_TIMEOUT=${PYTEST_TIMEOUT:-14400}" "WORK=$work" "DEBIAN=$debian" "LAYERS=$cache/warren/layers" "RENDERED=${RENDERED:-}" "$PYTHON" -B)
 # Only the build has a network, for Debian's packages. The tests find its layers again.
 "${isolated[@]}" "${python[@]}" -m tests.drop_in.support
 "${isolated[@]}" --net "${python[@]}" -m pytest "$@"
