@@ -89,7 +89,7 @@ ARCHIVE = Suite("archive", "Archiving to moto's S3 server: offloaded backlogs, r
 FUZZ = cargo("fuzz", "Fuzz the parsers of client input (TIME=4s per target; OPTIONS=targets)",
              'fuzz/fuzz.sh "${TIME:-4s}" "$@"', lane="timed")
 
-# What a newcomer runs. It needs no JVM, browser, LDAP or database server. Within a lane, suites start in this order, so the longest come
+# The suites for newcomers, which need no JVM, browser, LDAP or database server. Within a lane, suites start in this order, so the longest come
 # first. The Rust tests include backups and restores, and the manual's examples cover the four modes and a failover drill.
 TEST = [
     RUST_TESTS,
