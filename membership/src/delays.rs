@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
-use warren_replication::lease::LeaseExtension;
+use warren_types::lease::LeaseExtension;
 
 use crate::config::TICK;
 

@@ -206,7 +206,7 @@ pub(crate) async fn propose_with_retries(
         if Instant::now() + RETRY_DELAY >= deadline + core.delays.allowance() {
             return Err(ProposeError::Unavailable(denied.to_string()));
         }
-        warren_replication::rare::reached("catalog-proposal-is-repeated");
+        warren_types::rare::reached("catalog-proposal-is-repeated");
         core.handles.await_leader_change(RETRY_DELAY).await;
     }
 }

@@ -139,7 +139,7 @@ impl InSync {
         if let Some(proposal) = &mut self.proposal
             && is_overdue(proposal.sent)
         {
-            crate::rare::reached("leader-repeats-isr-proposal");
+            warren_types::rare::reached("leader-repeats-isr-proposal");
             proposal.sent = now;
             out.push(proposal.action());
         }

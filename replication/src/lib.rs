@@ -19,7 +19,6 @@ mod invariants;
 mod isr;
 pub mod keys;
 mod leader;
-pub mod lease;
 mod log;
 mod marks;
 mod merging;
@@ -35,8 +34,7 @@ mod progress;
 #[cfg(test)]
 mod proof;
 pub mod queue_state;
-pub mod ranges;
-pub mod rare;
+mod ranges;
 pub mod recipients;
 pub mod record;
 pub mod recovery;

@@ -12,10 +12,10 @@ use crate::conflict::{Evidence, Resolution};
 use crate::log::position_in;
 use crate::message::{MirrorMessage, UncleanReset};
 use crate::mutated;
-use crate::rare;
 use crate::record::{self, Entry};
 use crate::replica_state::ReplicaState;
 use crate::step::{Action, Conflict};
+use warren_types::rare;
 
 /// A mirror's state towards the leader of the current epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The encoding of number sets in logs and checkpoints.
 
 use bytes::BytesMut;
-pub use warren_ranges::RangeSet;
+pub(crate) use warren_ranges::RangeSet;
 
 use crate::codec::{Malformed, Reader, Writer};
 

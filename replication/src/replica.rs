@@ -347,7 +347,7 @@ impl Replica {
     ) {
         mutate!(AcceptOlderEpoch: self.return_to_older_epoch(epoch, out));
         if epoch < self.state.known {
-            crate::rare::reached("mirror-fences-leader");
+            warren_types::rare::reached("mirror-fences-leader");
             let message = MirrorMessage::Fenced { epoch: self.state.known };
             out.push(Action::Send { to: from.node, message });
             return;

@@ -1,4 +1,4 @@
-"""The rare branches of the product; see replication/src/rare.rs."""
+"""The rare branches of the product; see replication/types/src/rare.rs."""
 
 import collections
 import pathlib

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::Write;
 
 use tracing::warn;
-use warren_replication::rare;
 use warren_tasks::{delays, injection};
+use warren_types::rare;
 
 /// Names a file, to which the node appends a line for each [rare branch](rare) that it reaches.
 const RARE_BRANCHES: &str = "WARREN_RARE_BRANCHES";

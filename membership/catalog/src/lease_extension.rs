@@ -1,6 +1,6 @@
 //! Lengthens leases while the cluster is slow, and shortens them afterwards (§6.7). Times are in microseconds.
 
-use warren_replication::lease::{self, LeaseExtension};
+use warren_types::lease::{self, LeaseExtension};
 use warren_types::{Moment, mutate};
 
 use crate::{Capability, Change, Command, Outcome, State};

@@ -189,7 +189,7 @@ pub struct State {
     homes: BTreeMap<QueueId, NodeId>,
     /// Stored after the rest, like the version.
     #[serde(skip)]
-    lease_extension: warren_replication::lease::LeaseExtension,
+    lease_extension: warren_types::lease::LeaseExtension,
 }
 
 impl State {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use warren_peer::catalog::{AppliedReport, LeaseRequest};
-use warren_replication::lease;
+use warren_types::lease;
 
 use crate::clock;
 use crate::core::Core;

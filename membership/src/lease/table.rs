@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_replication::lease;
+use warren_types::lease;
 use warren_types::{Boot, Member, Moment, Process};
 
 use crate::clock;

@@ -11,8 +11,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use warren_catalog::startup::{Registration, Update};
 use warren_catalog::{Change, State};
-use warren_replication::lease::LeaseExtension;
 use warren_types::Process;
+use warren_types::lease::LeaseExtension;
 
 use super::history::History;
 use super::snapshots::{Snapshots, pack, unpack};
@@ -264,7 +264,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
-        warren_replication::rare::reached("catalog-installs-snapshot");
+        warren_types::rare::reached("catalog-installs-snapshot");
         let data = snapshot.into_inner();
         let state = unblocked(|| unpack(meta, &data))?;
         self.snapshots.save(meta.clone(), data).await?;

@@ -116,7 +116,7 @@ impl Leader {
         }
         self.record_identities(intake);
         if !confirmed.is_empty() || !refused.is_empty() {
-            crate::rare::reached("leader-answers-repeated-publish");
+            warren_types::rare::reached("leader-answers-repeated-publish");
             out.push(Action::Repeated { session, confirmed, refused });
         }
         if let Some(from) = again {

@@ -1,10 +1,12 @@
-//! The protocol's basic types (§1): nodes and their processes, log positions, and a queue's assignment in the catalog.
+//! The protocol's basic types (§1): nodes and their processes, log positions, a queue's assignment in the catalog, and leases.
 //!
 //! Most crates need nothing else of the replication protocol, so a change of the protocol does not rebuild them.
 
 pub mod capability;
+pub mod lease;
 pub mod mutation;
 mod plural;
+pub mod rare;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};

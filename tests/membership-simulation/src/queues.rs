@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use warren_catalog::{Change, Command, DeclareQueue, Owner, Queue, State};
 use warren_membership::{Observer, Timing, clock};
-use warren_replication::lease;
+use warren_types::lease;
 use warren_types::{Assignment, Epoch, Moment, Process, QueueId};
 
 use crate::node::Node;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_history::violation;
 use warren_queue::{Rules, StreamRules};
+use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
-use warren_replication::ranges::RangeSet;
 use warren_replication::record::{self, Entry, Record};
 use warren_types::Epoch;
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use warren_broker::storage::backup::Saved;
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 
 use super::BackupError;
 use super::manifest::{Manifest, SavedFile, SavedQueue};

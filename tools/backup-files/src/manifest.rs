@@ -1,7 +1,7 @@
 //! The manifest of a backup: its queues, and the files with their messages.
 
 use serde::{Deserialize, Serialize};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 
 /// The version of the files' format. Later versions of Warren read all earlier ones.
 pub(super) const FORMAT: u32 = 1;

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 
 use warren_broker::storage::backup::{Note, Record, Saved, decode, take};
 use warren_http_client::Client;
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 
 use super::BackupError;
 use super::manifest::{SavedQueue, Scope};

@@ -11,7 +11,7 @@ use warren_broker::storage::backup::{Record, decode};
 use warren_catalog::mqtt::STATE_STREAM;
 use warren_http_client::model::{Imported, QueueRow, Restored, StandbyView};
 use warren_http_client::{Client, ClientError, encode};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_types::plural;
 
 use super::definitions::{lacking, omitted_archiving, within};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
-use warren_replication::lease;
+use warren_types::lease;
 use warren_types::{Boot, Clock, Moment, NodeId, Process, mutate};
 
 use crate::settings::Settings;

@@ -125,6 +125,6 @@ impl Settings {
     /// How long a successor waits for its predecessor's lease to end, unless leases are extended (§6.7).
     #[must_use]
     pub fn lease_wait(&self) -> u64 {
-        warren_replication::lease::wait(self.lease)
+        warren_types::lease::wait(self.lease)
     }
 }

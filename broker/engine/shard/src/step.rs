@@ -21,9 +21,9 @@ use warren_queue::{Reason, Rules};
 use warren_queue_messages::{ConsumerKey, QueueMessage};
 use warren_replication::archive::{Change, Run};
 use warren_replication::exit::Exit;
-use warren_replication::lease::LeaseExtension;
 use warren_replication::message::SettleReason;
 use warren_replication::step::Write;
+use warren_types::lease::LeaseExtension;
 use warren_types::{
     Assignment, Boot, Damage, Epoch, Index, LogEnd, Member, Moment, NodeId, Offset, Position, Process, QueueId, Session,
 };

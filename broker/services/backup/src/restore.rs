@@ -20,7 +20,7 @@ use warren_http_client::model::Restored;
 use warren_membership::clock;
 use warren_memory::{Purpose, Reservation};
 use warren_message::{History, Message, Origin, RemoteQueue};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;
 use warren_types::{NodeId, Offset, QueueId};

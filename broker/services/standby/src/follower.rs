@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use warren_broker::storage::backup::{Record, decode, take};
 use warren_catalog::{Capability, Queue, retention, streams};
 use warren_message::{Message, RemoteQueue};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_shard::standby::{Contents, Query, Snapshot, Update};
 use warren_types::{Offset, QueueId};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use warren_broker::storage::integrity::{EntryDigest, Findings, LiveOffsets, StateAt};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_service::{BoxFuture, PeerError};
 use warren_types::{Assignment, Epoch, Index, NodeId, Position, QueueId};
 

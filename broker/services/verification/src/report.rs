@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_http_client::model::{ReplicaDifference, ReplicaVerdict, VerifiedReplica};
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_types::plural;
 use warren_types::{NodeId, QueueId};
 

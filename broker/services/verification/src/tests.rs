@@ -7,7 +7,7 @@ use bytes::Bytes;
 use warren_broker::storage::integrity::{EntryDigest, EntryPage, Findings, LiveOffsets, StateAt, StateReport};
 use warren_http_client::model::ReplicaVerdict::{self, Damaged, Different, NotVerified, Verified};
 use warren_message::Message;
-use warren_replication::ranges::RangeSet;
+use warren_ranges::RangeSet;
 use warren_replication::record::{self, Entry, Layout, Record};
 use warren_service::{BoxFuture, PeerError};
 use warren_types::{Boot, Epoch, Incarnation, Index, NodeId, Offset, Position, Process, QueueId, Session};

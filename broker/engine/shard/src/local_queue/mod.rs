@@ -357,7 +357,7 @@ impl LocalQueue {
                 if is_for_this_leader {
                     self.leader_message(from, message, turn);
                 } else if known.is_none_or(|known| known < epoch) {
-                    warren_replication::rare::reached("request-precedes-election");
+                    warren_types::rare::reached("request-precedes-election");
                     self.keep_early(from, QueueMessage::ToLeader(epoch, message.unpacked()), turn);
                 }
                 // Messages of an old epoch are ignored; the sender repeats them to the next leader (§6.8).
@@ -387,7 +387,7 @@ impl LocalQueue {
         mutate!(HandOutUnleased: let is_lease_needed = false);
         let unleased = is_lease_needed && !turn.cluster.leased();
         if !self.parked.is_empty() || unleased {
-            warren_replication::rare::reached("delivery-awaits-lease");
+            warren_types::rare::reached("delivery-awaits-lease");
             self.parked.push_back(message);
             return;
         }

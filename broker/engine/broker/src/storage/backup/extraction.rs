@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use warren_convert::CODEC;
 use warren_message::Message;
+use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
-use warren_replication::ranges::RangeSet;
 use warren_replication::record;
 use warren_replication::saved_state::SavedState;
 use warren_replication::stream_state::StreamState;

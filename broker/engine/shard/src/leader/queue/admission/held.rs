@@ -54,7 +54,7 @@ impl Admission {
             }
             ToLeader::Publish { .. } if self.held.bytes >= cx.settings.early_bytes => return None,
             ToLeader::Publish { session, messages, .. } => {
-                warren_replication::rare::reached("leader-holds-publish");
+                warren_types::rare::reached("leader-holds-publish");
                 self.held.sessions.insert(*session);
                 self.held.bytes += messages.iter().map(|(_, it)| size_of::<Message>() + it.weight()).sum::<usize>();
             }

@@ -60,7 +60,7 @@ impl Dispatch {
             let has_arrived = claimed.get(&offset) == Some(&count);
             mutate!(ClaimAnyDelivery: let has_arrived = claimed.contains_key(&offset));
             if !has_arrived {
-                warren_replication::rare::reached("claim-reveals-lost-delivery");
+                warren_types::rare::reached("claim-reveals-lost-delivery");
                 shared.queue.release(offset);
             }
         }
@@ -71,7 +71,7 @@ impl Dispatch {
         };
         for held in held.iter().filter(|held| !is_leaving(held.offset.0)) {
             mutate!(ForgetClaims: continue);
-            warren_replication::rare::reached("entry-node-claims-message");
+            warren_types::rare::reached("entry-node-claims-message");
             shared.queue.claim(held.offset.0, held.consumer, held.count, log.queue_state().count(held.offset));
         }
         self.recipients.add_and_review((!held.is_empty()).then_some(from), cluster.now);

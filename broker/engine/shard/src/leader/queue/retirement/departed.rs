@@ -112,7 +112,7 @@ impl Retirement {
             waits
         });
         if !left.is_empty() {
-            warren_replication::rare::reached("leader-gives-up-entry-node");
+            warren_types::rare::reached("leader-gives-up-entry-node");
             for key in shared.queue.consumers().iter().filter(|key| left.contains(&key.process)) {
                 shared.queue.detach(key);
             }
