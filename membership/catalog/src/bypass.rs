@@ -61,7 +61,7 @@ impl Bypass<'_> {
         let nodes = assignment.replicas.iter().filter_map(|node| self.nodes.get(node));
         let replicas = nodes.map(|node| Replica {
             node,
-            impairment: self.impairments.under(&node.process, (&queue.vhost, &queue.plan), self.policies),
+            impairment: self.impairments.under(&node.process, &queue.vhost, &queue.plan, self.policies),
             is_leader: node.id() == leader.node,
             is_in_sync: assignment.isr.iter().any(|member| member.node == node.id()),
             is_sound: assignment.is_sound(&node.process),

@@ -35,12 +35,7 @@ impl Impairments {
     }
 
     /// The impairment of a process, unless queues with this plan disregard it.
-    pub(super) fn under(
-        &self,
-        process: &Process,
-        (vhost, plan): (&str, &Plan),
-        policies: &Policies,
-    ) -> Option<Impairment> {
+    pub(super) fn under(&self, process: &Process, vhost: &str, plan: &Plan, policies: &Policies) -> Option<Impairment> {
         let impairment = *self.processes.get(process)?;
         let is_tolerated = impairment.is_serving() && policies.slow_replicas(vhost, plan) == SlowReplicas::Wait
             // Asynchronous replication is meant for slow networks.
@@ -78,7 +73,7 @@ impl State {
 
     /// The impairment of a node, unless queues with this plan disregard it.
     pub(super) fn impairment_under(&self, node: NodeId, vhost: &str, plan: &Plan) -> Option<Impairment> {
-        self.impairments.under(&self.nodes.get(&node)?.process, (vhost, plan), &self.policies)
+        self.impairments.under(&self.nodes.get(&node)?.process, vhost, plan, &self.policies)
     }
 
     /// The impairment of a node, unless the queues of this group disregard it.

@@ -124,13 +124,13 @@ impl Readers {
                     Some((request, run)) => {
                         reader.read_indexes(IndexRead { queue, log, run, first, request }, BUCKET_WAIT).await
                     }
-                    None => reader.read((queue, &log), first, max_bytes, BUCKET_WAIT).await,
+                    None => reader.read(queue, &log, first, max_bytes, BUCKET_WAIT).await,
                 },
                 Err(_) => Err(OffloadedError::Slow),
             };
             if let Some(error) = found.as_ref().err().filter(|error| **error != OffloadedError::Slow) {
                 let log = mailbox.inspect(move |shard| shard.stored_log(queue)).await.unwrap_or_default();
-                reader.report((queue, &log), error);
+                reader.report(queue, &log, error);
                 tokio::time::sleep(offloaded::RETRY_DELAY).await;
             }
             mailbox.put(Completed::mail(&read, found.unwrap_or_default(), &results));

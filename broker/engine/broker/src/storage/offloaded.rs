@@ -104,7 +104,8 @@ impl OffloadedReader {
     /// At least one and about `max_bytes` of consecutive entries of `log` from `first` on. Waits at most `wait`.
     pub(crate) async fn read(
         &self,
-        (queue, log): (QueueId, &StoredLog),
+        queue: QueueId,
+        log: &StoredLog,
         first: Index,
         max_bytes: usize,
         wait: Duration,
@@ -138,7 +139,8 @@ impl OffloadedReader {
     /// Like [`Self::read`], but proves that the bucket has the entries now.
     pub(crate) async fn read_uncached(
         &self,
-        (queue, log): (QueueId, &StoredLog),
+        queue: QueueId,
+        log: &StoredLog,
         first: Index,
         wait: Duration,
     ) -> Result<Vec<Bytes>, OffloadedError> {
@@ -148,7 +150,7 @@ impl OffloadedReader {
 
     /// Raises one incident per lost entry. `log` must be newer than the error, because the objects of entries that
     /// have left the log are deleted on purpose.
-    pub(crate) fn report(&self, (queue, log): (QueueId, &StoredLog), error: &OffloadedError) {
+    pub(crate) fn report(&self, queue: QueueId, log: &StoredLog, error: &OffloadedError) {
         let OffloadedError::Lost(index, _) = error else { return };
         let mut reported = self.0.reported.lock();
         if log.offloaded.contains(index) && reported.insert((queue, *index)) {

@@ -169,11 +169,11 @@ impl<'a> LogReader<'a> {
 
     /// Downloads and verifies some offloaded entries from `first` on, even if they are cached.
     pub(super) fn check_offloaded(&self, first: Index) -> Result<Vec<Bytes>, OffloadedError> {
-        self.with_retries(|reader, wait| reader.block_on(reader.read_uncached((self.queue, &self.log), first, wait)))
+        self.with_retries(|reader, wait| reader.block_on(reader.read_uncached(self.queue, &self.log, first, wait)))
     }
 
     fn read_bucket(&self, log: &StoredLog, first: Index, max_bytes: usize) -> Result<Vec<Bytes>, OffloadedError> {
-        self.with_retries(|reader, wait| reader.block_on(reader.read((self.queue, log), first, max_bytes, wait)))
+        self.with_retries(|reader, wait| reader.block_on(reader.read(self.queue, log, first, max_bytes, wait)))
     }
 
     /// Repeats a read while the bucket is unavailable and time remains. Reports a lost entry.
@@ -189,7 +189,7 @@ impl<'a> LogReader<'a> {
                     std::thread::sleep(RETRY_DELAY);
                 }
                 Err(error @ OffloadedError::Lost(..)) => {
-                    reader.report((self.queue, &self.repairs.stored_log(self.queue).unwrap_or_default()), &error);
+                    reader.report(self.queue, &self.repairs.stored_log(self.queue).unwrap_or_default(), &error);
                     return Err(error);
                 }
                 result => return result,
