@@ -246,7 +246,11 @@ class Table(unittest.TestCase):
 
     def test_a_crate_without_a_test_binary_has_no_tests(self):
         for manifest in scheduler.ROOT.glob("[!.]*/**/Cargo.toml"):
-            if tomllib.loads(manifest.read_text()).get("lib", {}).get("test") is False:
+            crate = tomllib.loads(manifest.read_text())
+            library = crate.get("lib", {})
+            has_library = "path" in library or (manifest.parent / "src/lib.rs").exists()
+            targets = [library] if has_library else crate.get("bin", [])
+            if any(target.get("test") is False for target in targets):
                 for source in manifest.parent.glob("src/**/*.rs"):
                     self.assertNotRegex(source.read_text(), r"#\[(tokio::)?test", source)
 
