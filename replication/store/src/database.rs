@@ -63,6 +63,9 @@ pub struct Options {
     pub segment_bytes: u64,
     /// Whether to reserve disk space, so that the directory can still be opened and drained when the disk is full.
     pub keeps_reserve: bool,
+    /// Whether to start the thread that frees and upgrades segments. It writes to the database at moments of real time,
+    /// so a simulation that stores only the catalog disables it.
+    pub maintains_segments: bool,
 }
 
 impl Options {
@@ -77,6 +80,7 @@ impl Options {
             open_files: 512,
             segment_bytes: 32 << 20,
             keeps_reserve: false,
+            maintains_segments: true,
         }
     }
 }
@@ -197,7 +201,7 @@ fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> 
     });
     Ok(Arc::new(Database {
         lacks_segments: logs.segments.lacks_files(),
-        reclaimer: Reclaimer::start(Arc::clone(&logs))?,
+        reclaimer: if options.maintains_segments { Reclaimer::start(Arc::clone(&logs))? } else { Reclaimer::STOPPED },
         sweeper: Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?,
         _watchdog: watchdog,
         logs,

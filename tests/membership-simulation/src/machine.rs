@@ -139,7 +139,9 @@ impl Machine {
         self.enter();
         kernel::with(|kernel| kernel.set_power(self.host, true));
         let config = surroundings.config(self.host);
-        let options = Options { keeps_reserve: false, ..Options::new(config.node_name.clone()) };
+        // The thread for segments follows the real clock. Its write would make an idle node probe its disk in some runs only.
+        let options =
+            Options { keeps_reserve: false, maintains_segments: false, ..Options::new(config.node_name.clone()) };
         let database = warren_store::open(&self.directory, &options).context("cannot open the data directory")?;
         let disk = Disk::default();
         let mut builder = Builder::new_current_thread();

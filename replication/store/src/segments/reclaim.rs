@@ -44,6 +44,9 @@ pub(crate) struct Reclaimer {
 }
 
 impl Reclaimer {
+    /// A handle without a thread.
+    pub(crate) const STOPPED: Self = Self { running: None };
+
     pub(crate) fn start(logs: Arc<Logs>) -> Result<Self, StoreError> {
         let (stop, stopped) = channel();
         let run = move || {
