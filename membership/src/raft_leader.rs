@@ -139,7 +139,7 @@ impl Core {
                 let state = self.catalog.state();
                 let nodes = state.nodes().map(|node| (node.process.member(), Some(node.process.boot)));
                 let disks = nodes.chain(state.retired().map(|disk| (disk, None)));
-                let extension = state.lease_extension().awaited;
+                let extension = Duration::from_micros(state.lease_extension().awaited);
                 self.grants.read(|table| table.blocked(index, clock::now(), extension, disks))
             };
             let Some(end) = blocked else { return };
@@ -317,7 +317,7 @@ impl Core {
         }
         let forget = Command::Forget { node, live, force };
         let disk = self.catalog.state().node(node).map(|node| node.process.member());
-        let extension = self.catalog.state().lease_extension().awaited;
+        let extension = Duration::from_micros(self.catalog.state().lease_extension().awaited);
         if disk.is_some_and(|disk| self.grants.read(|table| table.holds(disk, clock::now(), extension))) {
             return Err(Denied::Unavailable("the node still holds a lease".to_owned()));
         }

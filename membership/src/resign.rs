@@ -73,7 +73,7 @@ async fn resign(core: &Core) -> Result<(), ResignError> {
         }
         match propose::forget(core, core.node(), false, Instant::now() + REQUEST_TIMEOUT).await {
             // The node was admitted but never registered, so no queue depends on it.
-            Err(ProposeError::Refused(Refusal::Node(why))) if why == "no such node" => break,
+            Err(ProposeError::Refused(Refusal::Node(why))) if why == Refusal::NO_SUCH_NODE => break,
             Err(ProposeError::Refused(refusal)) => return Err(ResignError::Refused(refusal.to_string())),
             Err(ProposeError::Denied(why)) => {
                 // The other nodes may still see the process that has just stopped. The last voter also waits for

@@ -205,7 +205,7 @@ impl State {
     pub(super) fn drain(&mut self, node: NodeId, drained: bool, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         let was_decommissioned = !drained && self.cancel_decommission(node, changes)?;
         let Some(known) = self.nodes.get_mut(&node) else {
-            return Err(Refusal::Node("no such node".into()));
+            return Err(Refusal::Node(Refusal::NO_SUCH_NODE.into()));
         };
         if known.drained == drained || (was_decommissioned && known.only_votes()) {
             return Ok(Outcome::Done);

@@ -240,7 +240,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Outcome, Refusal> {
         let Some(known) = self.nodes.get(&node) else {
-            return Err(Refusal::Node("no such node".into()));
+            return Err(Refusal::Node(Refusal::NO_SUCH_NODE.into()));
         };
         let name = known.name.clone();
         let process = known.process;

@@ -155,6 +155,10 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    /// The reason in [`Self::Node`] if the catalog does not list the node. A resigning node compares it, so the text is
+    /// part of the wire format. Earlier releases could not decode a separate variant.
+    pub const NO_SUCH_NODE: &str = "no such node";
+
     /// The AMQP 0-9-1 reply code and its name.
     #[must_use]
     pub const fn code(&self) -> (u16, &'static str) {

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use super::rounds::Rounds;
 use super::table::LeaseTable;
-use crate::clock;
 
 /// The lease table, a signal that it has changed, and the rounds that confirm its grants.
 pub(crate) struct Grants {
@@ -19,7 +18,7 @@ pub(crate) struct Grants {
 impl Grants {
     /// `lease` is the configured duration of a lease.
     pub(crate) fn new(lease: Duration) -> Self {
-        let table = LeaseTable::new(clock::micros(lease));
+        let table = LeaseTable::new(lease);
         Self { table: Mutex::new(table), changed: watch::Sender::new(()), rounds: Rounds::default() }
     }
 

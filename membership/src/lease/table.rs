@@ -10,6 +10,7 @@
 //! The table stores when leases began, because an extension also lengthens those that were granted before it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use warren_types::lease;
 use warren_types::{Boot, Member, Moment, Process};
@@ -19,8 +20,8 @@ use crate::delays::MAX_ALLOWANCE;
 
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
-    /// The configured duration of a lease, in microseconds.
-    lease: u64,
+    /// The configured duration of a lease.
+    lease: Duration,
     term: u64,
     /// Until this moment every registered node may have obtained a lease of an earlier term.
     term_start: Moment,
@@ -54,8 +55,8 @@ pub(crate) struct GrantId {
 }
 
 impl LeaseTable {
-    pub(crate) fn new(lease_micros: u64) -> Self {
-        Self { lease: lease_micros, term: 0, term_start: Moment(0), next_grant: 1, holders: BTreeMap::new() }
+    pub(crate) fn new(lease: Duration) -> Self {
+        Self { lease, term: 0, term_start: Moment(0), next_grant: 1, holders: BTreeMap::new() }
     }
 
     /// Records that this process leads in `term`. In a new term, `term_start` covers all leases of earlier terms,
@@ -75,11 +76,11 @@ impl LeaseTable {
     pub(crate) fn request(&mut self, process: Process, now: Moment) -> GrantId {
         let number = self.next_grant;
         self.next_grant += 1;
-        let longest = self.wait(clock::micros(MAX_ALLOWANCE));
+        let longest = self.wait(MAX_ALLOWANCE);
         let holder = self.holder(process);
         if holder.boot == process.boot {
             holder.released = false;
-            holder.grants.retain(|grant| now.micros_since(grant.start) < longest);
+            holder.grants.retain(|grant| now.since(grant.start) < longest);
             holder.grants.push(Grant { number, read_index: 0, start: now });
         }
         GrantId { process, number }
@@ -120,9 +121,9 @@ impl LeaseTable {
         }
     }
 
-    /// Whether a disk's process may hold a lease that this leader granted, if it is longer by `extension` microseconds.
-    pub(crate) fn holds(&self, disk: Member, now: Moment, extension: u64) -> bool {
-        let is_valid = |grant: &Grant| now.micros_since(grant.start) < self.wait(extension);
+    /// Whether a disk's process may hold a lease that this leader granted, if it is longer by `extension`.
+    pub(crate) fn holds(&self, disk: Member, now: Moment, extension: Duration) -> bool {
+        let is_valid = |grant: &Grant| now.since(grant.start) < self.wait(extension);
         self.holders.get(&disk).is_some_and(|holder| holder.grants.iter().any(is_valid))
     }
 
@@ -132,16 +133,16 @@ impl LeaseTable {
         &self,
         index: u64,
         now: Moment,
-        extension: u64,
+        extension: Duration,
         disks: impl Iterator<Item = (Member, Option<Boot>)>,
     ) -> Option<Moment> {
         let start = disks.filter_map(|(disk, boot)| self.lease_start(disk, boot, index)).max()?;
-        Some(start.plus_micros(self.wait(extension))).filter(|end| *end > now)
+        Some(start.plus(self.wait(extension))).filter(|end| *end > now)
     }
 
     /// The longest time from the arrival of a request to the expiry of its lease, by this node's clock.
-    fn wait(&self, extension: u64) -> u64 {
-        lease::wait(self.lease + extension)
+    fn wait(&self, extension: Duration) -> Duration {
+        Duration::from_micros(lease::wait(clock::micros(self.lease) + clock::micros(extension)))
     }
 
     /// The start of the last lease on a disk, if its process has not applied `index`. A registered boot voids the
@@ -174,8 +175,8 @@ mod tests {
 
     use super::*;
 
-    const LEASE: u64 = 600;
-    const SPAN: u64 = lease::wait(LEASE);
+    const LEASE: Duration = Duration::from_micros(600);
+    const SPAN: Duration = Duration::from_micros(lease::wait(LEASE.as_micros() as u64));
 
     fn process(node: u64, boot: u64) -> Process {
         Process { node: NodeId(node), incarnation: Incarnation(node), boot: Boot(boot) }
@@ -183,7 +184,7 @@ mod tests {
 
     fn blocked(table: &LeaseTable, index: u64, now: Moment, all: &[(u64, u64)]) -> Option<Moment> {
         let disks = all.iter().map(|(node, boot)| (process(*node, *boot).member(), Some(Boot(*boot))));
-        table.blocked(index, now, 0, disks)
+        table.blocked(index, now, Duration::ZERO, disks)
     }
 
     /// A leader that has led for a long time.
@@ -199,7 +200,7 @@ mod tests {
         let now = Moment(10_000);
         let grant = table.request(process(1, 1), now);
         table.confirm(grant, 7);
-        assert_eq!(blocked(&table, 8, now, &[(1, 1)]), Some(now.plus_micros(SPAN)));
+        assert_eq!(blocked(&table, 8, now, &[(1, 1)]), Some(now.plus(SPAN)));
         assert!(table.lacks(process(1, 1), 8));
         table.applied(process(1, 1), 8);
         assert_eq!(blocked(&table, 8, now, &[(1, 1)]), None);
@@ -230,9 +231,9 @@ mod tests {
         let mut now = Moment(10_000);
         let first = table.request(process(1, 1), now);
         table.confirm(first, 7);
-        let end = now.plus_micros(SPAN);
+        let end = now.plus(SPAN);
         for _ in 0..10 {
-            now = now.plus_micros(SPAN / 3);
+            now = now.plus(SPAN / 3);
             let renewed = table.request(process(1, 1), now);
             table.confirm(renewed, 8);
         }
@@ -245,12 +246,12 @@ mod tests {
         let mut table = table();
         let now = Moment(10_000);
         table.begin_term(2, now);
-        assert_eq!(blocked(&table, 5, now, &[(1, 1), (2, 1)]), Some(now.plus_micros(SPAN)));
+        assert_eq!(blocked(&table, 5, now, &[(1, 1), (2, 1)]), Some(now.plus(SPAN)));
         table.applied(process(1, 1), 5);
         table.applied(process(2, 1), 4);
         assert_eq!(blocked(&table, 5, now, &[(1, 1)]), None);
         assert!(blocked(&table, 5, now, &[(1, 1), (2, 1)]).is_some());
-        assert_eq!(blocked(&table, 5, now.plus_micros(SPAN), &[(1, 1), (2, 1)]), None);
+        assert_eq!(blocked(&table, 5, now.plus(SPAN), &[(1, 1), (2, 1)]), None);
     }
 
     #[test]
@@ -276,8 +277,8 @@ mod tests {
         let second = table.request(process(1, 1), now);
         table.confirm(second, 9);
         let disks = || [(process(1, 1).member(), Some(Boot(1)))].into_iter();
-        assert_eq!(table.blocked(9, now, 0, disks()), None);
-        assert!(table.blocked(9, now, 5_000, disks()) > Some(Moment(15_600)));
+        assert_eq!(table.blocked(9, now, Duration::ZERO, disks()), None);
+        assert!(table.blocked(9, now, Duration::from_millis(5), disks()) > Some(Moment(15_600)));
     }
 
     #[test]
@@ -300,7 +301,7 @@ mod tests {
         let new = Member { incarnation: Incarnation(77), ..process(1, 1).member() };
         let disks = || [(new, Some(Boot(1))), (process(1, 5).member(), None)].into_iter();
         table.applied(Process { incarnation: new.incarnation, ..process(1, 1) }, 9);
-        assert_eq!(table.blocked(9, now, 0, disks()), Some(now.plus_micros(SPAN)));
-        assert_eq!(table.blocked(9, now.plus_micros(SPAN), 0, disks()), None);
+        assert_eq!(table.blocked(9, now, Duration::ZERO, disks()), Some(now.plus(SPAN)));
+        assert_eq!(table.blocked(9, now.plus(SPAN), Duration::ZERO, disks()), None);
     }
 }

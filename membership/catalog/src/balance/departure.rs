@@ -51,7 +51,7 @@ impl State {
     fn check_decommission(&self, nodes: &BTreeSet<NodeId>, live: &[Process]) -> Result<(), Refusal> {
         let name = |id: &NodeId| self.nodes.get(id).map(|node| format!("'{}'", node.name));
         let names: Vec<String> =
-            nodes.iter().map(name).collect::<Option<_>>().ok_or(Refusal::Node("no such node".into()))?;
+            nodes.iter().map(name).collect::<Option<_>>().ok_or(Refusal::Node(Refusal::NO_SUCH_NODE.into()))?;
         let leaving: BTreeSet<NodeId> = nodes.iter().chain(self.balancing.decommissions.keys()).copied().collect();
         match leaving.iter().find_map(|node| self.removal_obstacle(*node, &leaving, live)) {
             Some(obstacle) => Err(Refusal::Node(format!("cannot decommission {}: {obstacle}", names.join(", ")))),

@@ -30,7 +30,7 @@ pub fn lease_gap(expired_for: Duration) -> Duration {
     if gap.subsec_nanos() == 0 { gap } else { Duration::from_secs(gap.as_secs() + 1) }
 }
 
-/// What one node has measured. The field names are part of the wire format.
+/// The measurements of one node. The field names are part of the wire format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
