@@ -332,3 +332,15 @@ fn deny(waiters: Vec<Waiter>, denied: &Denied) {
         let _ = answer.send(Err(denied.clone()));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_after_the_writer_has_stopped_may_be_retried() {
+        let (proposals, inboxes) = Proposals::new();
+        drop(inboxes);
+        assert!(matches!(proposals.write(Vec::new()).await, Err(Denied::Unavailable(_))));
+    }
+}

@@ -78,4 +78,11 @@ mod tests {
         let answer = MinTimeoutRuntime::sleep(Duration::from_millis(100));
         assert!(MinTimeoutRuntime::timeout(Duration::from_millis(1), answer).await.is_ok());
     }
+
+    #[tokio::test]
+    async fn a_cancelled_task_has_not_panicked() {
+        let cancelled = MinTimeoutRuntime::spawn(std::future::pending::<()>());
+        cancelled.abort();
+        assert!(cancelled.await.is_err_and(|error| !MinTimeoutRuntime::is_panic(&error)));
+    }
 }

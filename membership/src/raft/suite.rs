@@ -13,7 +13,7 @@ use warren_catalog::State;
 use warren_trust::Trust;
 use warren_types::Process;
 
-use super::log::Log;
+use super::log::{Log, STATE, family};
 use super::machine::Machine;
 use super::snapshots::pack;
 use super::{LogId, SnapshotMeta, StorageError, TypeConfig};
@@ -101,4 +101,19 @@ async fn the_log_is_kept_until_a_snapshot_on_disk_covers_it() {
     drop(machine);
     log.purge(entry(8)).await.unwrap_err();
     assert_eq!(log.get_log_state().await.unwrap().last_purged_log_id, Some(entry(3)));
+}
+
+/// A node that took a damaged row for a missing one could vote twice, or forget a committed entry.
+#[tokio::test]
+async fn a_damaged_vote_or_entry_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = warren_store::open(dir.path(), &warren_store::Options::new("suite")).unwrap();
+    let mut log = Log::new(database.clone());
+    let db = database.rocksdb();
+    db.put_cf(family(db, STATE).unwrap(), "vote", [0xff]).unwrap();
+    db.put_cf(family(db, "raft-log").unwrap(), 1_u64.to_be_bytes(), [0xff]).unwrap();
+    log.read_vote().await.unwrap_err();
+    log.get_log_state().await.unwrap_err();
+    log.entries(0, 2, usize::MAX).unwrap_err();
+    log.is_pristine().unwrap_err();
 }

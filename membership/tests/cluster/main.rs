@@ -5,6 +5,7 @@ mod bench;
 mod cluster;
 mod voters;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::raft::{VoteRequest, VoteResponse};
@@ -19,7 +20,7 @@ use warren_peer::catalog::{Header, Payload};
 use warren_trust::Trust;
 use warren_types::{Moment, QueueId};
 
-use crate::cluster::{Cluster, Node, TIMEOUT, config, eventually, vhost};
+use crate::cluster::{Cluster, Gate, Node, TIMEOUT, config, eventually, vhost};
 
 /// The membership is opened inside a runtime, where no other runtime may be dropped.
 #[tokio::test]
@@ -40,6 +41,19 @@ async fn the_gossip_port_is_held_before_gossip_starts() {
     let error = std::net::UdpSocket::bind(membership.address()).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
     membership.halt();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_the_last_clone_stops_the_membership() {
+    let dir = tempfile::tempdir().unwrap();
+    let database = warren_store::open(dir.path(), &warren_store::Options::new("node-1")).unwrap();
+    let first = Membership::open(config("node-1"), database.clone()).unwrap();
+    tokio::time::timeout(TIMEOUT, first.join(Arc::new(Gate::default()), Vec::new())).await.unwrap().unwrap();
+    let last = first.clone();
+    drop(first);
+    last.propose(vhost("after-the-first")).await.unwrap();
+    drop(last);
+    eventually("the database to be released", || Arc::strong_count(&database) == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -272,3 +272,26 @@ fn a_restart_begins_a_new_epoch_with_any_number_of_replicas() {
         assert_eq!(after.leader.unwrap().node, NodeId(leader), "{name}");
     }
 }
+
+#[test]
+fn only_quorum_queues_are_refused_fewer_replicas_than_the_minimum() {
+    let mut cluster = Cluster::of(4, 0);
+    cluster.ok(TopologyRules { min_quorum_replicas: 3, ..Default::default() }.command());
+    let arguments = [("x-queue-type".to_owned(), Value::text("quorum"))].into_iter().collect();
+    let id = cluster.created(Command::DeclareQueue(DeclareQueue { arguments, live: cluster.live(), ..durable("q") }));
+    let resize = |count| {
+        let replicas = std::num::NonZeroU32::new(count);
+        Command::SuperStream(SuperStreamCommand::Resize { vhost: "/".into(), name: "q".into(), replicas })
+    };
+    let before = cluster.state.clone();
+    for result in [cluster.reassign(id, &[1, 2]), cluster.apply(resize(2))] {
+        let reason = "queue 'q' in vhost '/' needs 3 replicas (topology.min-quorum-replicas)";
+        assert_eq!(result, Err(Refusal::Policy(reason.to_owned())));
+    }
+    assert_eq!(cluster.state, before);
+
+    cluster.ok(resize(3));
+    cluster.reassign(id, &[1, 2, 4]).unwrap();
+    let stream = cluster.assign("s", &[1, 2]);
+    cluster.reassign(stream, &[1]).unwrap();
+}
