@@ -184,11 +184,22 @@ impl RequestChannel {
     /// # Errors
     /// The queue timed out, or see [`Channel::consume`].
     pub async fn peek(mut self, queue: &str, position: u32) -> Result<Option<Message>, ChannelError> {
+        self.attach_browser(queue).await?;
+        self.browse(position).await
+    }
+
+    /// Attaches a browser without credit.
+    pub(crate) async fn attach_browser(&mut self, queue: &str) -> Result<(), ChannelError> {
         let arguments = [("x-browse", Value::Bool(true))].into();
         let browser = Consume { queue: queue.to_owned(), no_ack: true, arguments, ..Consume::default() };
         self.channel.enable_credit();
-        self.run(|channel, context, results| channel.consume(context, results, browser.clone())).await?;
-        self.results.is_browsing = true;
+        self.run(|channel, context, results| channel.consume(context, results, browser.clone())).await.map(drop)
+    }
+
+    /// Lets the browser read up to a position, and returns the message there.
+    pub(crate) async fn browse(mut self, position: u32) -> Result<Option<Message>, ChannelError> {
+        // The cancellation may have arrived together with the attachment, and then no drain would complete.
+        self.results.is_browsing = self.channel.consumer_count() > 0;
         self.channel.grant(&mut self.context, &mut self.results, position, true);
         self.complete().await?;
         Ok(self.results.browsed.take().filter(|(count, _)| *count == position).map(|(_, message)| message))

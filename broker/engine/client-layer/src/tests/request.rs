@@ -10,7 +10,7 @@ use warren_broker::delivery::direct::Inbox;
 use warren_broker::monitoring::counters::Counters;
 use warren_broker::operations::{Access, OperationError, Published};
 use warren_broker::ports::Broker;
-use warren_catalog::{Bind, Command, Owner};
+use warren_catalog::{Bind, Command, Owner, VERSION};
 use warren_fake_broker::PROCESS;
 
 use super::{Node, ONE, TWO, message};
@@ -117,4 +117,21 @@ async fn a_request_times_out_and_its_publish_is_still_counted() {
     assert_eq!(node.request("guest").publish(message("q", "a")).await, Err(ChannelError::QueueTimeout.into()));
     let counters = node.counters(&TWO);
     assert_eq!((counters.published, counters.confirmed, counters.open_publishers()), (1, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peek_finds_nothing_in_a_queue_that_is_deleted_meanwhile() {
+    for is_cancelled_before_the_grant in [false, true] {
+        let node = Node::new(Settings::default());
+        node.broker.agree(Command::RaiseVersion { to: VERSION });
+        node.declare("other");
+        let mut request = node.request("guest");
+        request.attach_browser("q").await.unwrap();
+        node.broker.agree(Command::DeleteQueue { queue: node.broker.queue("q"), compared: None });
+        if is_cancelled_before_the_grant {
+            // Any operation processes the events that precede its reply.
+            assert_eq!(request.get("other").await, Ok(None));
+        }
+        assert_eq!(request.browse(1).await, Ok(None), "{is_cancelled_before_the_grant}");
+    }
 }
