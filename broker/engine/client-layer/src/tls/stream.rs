@@ -52,10 +52,6 @@ impl AsyncWrite for Half {
         Pin::new(&mut *self.0.lock()).poll_write_vectored(context, slices)
     }
 
-    fn is_write_vectored(&self) -> bool {
-        self.0.lock().is_write_vectored()
-    }
-
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.0.lock()).poll_flush(context)
     }
@@ -79,8 +75,8 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn output_that_tls_has_buffered_is_sent_without_a_further_write() {
+    /// The server's socket and the client's stream, after their handshake.
+    async fn connect() -> (Socket, tokio_rustls::client::TlsStream<TcpStream>) {
         let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let certificate = identity.cert.der().clone();
         let provider = Arc::new(ring::default_provider());
@@ -98,8 +94,28 @@ mod tests {
             TlsAcceptor::from(Arc::new(server)).accept(listener.accept().await.unwrap().0),
             TlsConnector::from(Arc::new(client)).connect("localhost".try_into().unwrap(), outgoing),
         );
-        let mut socket = split(accepted.unwrap());
-        let mut client = client.unwrap();
+        (split(accepted.unwrap()), client.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_disconnect_is_noticed_behind_unread_data() {
+        let (mut socket, mut client) = connect().await;
+        client.write_u8(1).await.unwrap();
+        client.flush().await.unwrap();
+        assert!(!socket.reader.is_disconnected());
+        client.shutdown().await.unwrap();
+        let noticed = async {
+            while !socket.reader.is_disconnected() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), noticed).await.unwrap();
+        assert_eq!(socket.reader.read_u8().await.unwrap(), 1);
+    }
+
+    #[tokio::test]
+    async fn output_that_tls_has_buffered_is_sent_without_a_further_write() {
+        let (mut socket, mut client) = connect().await;
 
         // Writes stop only when both the socket and the buffer of rustls are full.
         let chunk = vec![0; 1 << 16];

@@ -210,10 +210,6 @@ impl AsyncWrite for Writer {
         }
     }
 
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut output = self.0.lock();
         ready!(output.poll_control(context))?;

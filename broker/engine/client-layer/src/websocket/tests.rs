@@ -1,21 +1,26 @@
 use std::io::IoSlice;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+use tokio::net::UnixStream;
 
 use super::{Endpoint, accept};
 use crate::net::Socket;
 
-/// A client's stream and the server's socket, over a pipe of `capacity` bytes.
-async fn connect(capacity: usize) -> (DuplexStream, Socket) {
-    let (mut client, server) = duplex(capacity);
-    let endpoint = Endpoint {
+fn endpoint() -> Endpoint {
+    Endpoint {
         path: "/ws".to_owned(),
         subprotocols: &[],
         origins: vec![],
         max_frame_size: 9,
         accepts_text: true,
         prefers_text: true,
-    };
+    }
+}
+
+/// A client's stream and the server's socket, over a pipe of `capacity` bytes.
+async fn connect(capacity: usize) -> (DuplexStream, Socket) {
+    let (mut client, server) = duplex(capacity);
+    let endpoint = endpoint();
     let upgrade = async {
         let request = "GET /ws HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
@@ -86,4 +91,21 @@ async fn an_oversized_frame_closes_with_1009_after_the_earlier_data() {
     assert_eq!(error.to_string(), "a WebSocket frame of 10 bytes exceeds the limit of 9 bytes");
     drop(socket);
     assert_eq!(rest(&mut client).await, b"\x88\x02\x03\xf1");
+}
+
+#[tokio::test]
+async fn a_close_frame_or_a_closed_socket_is_a_disconnect() {
+    for sends_close_frame in [false, true] {
+        let (mut client, server) = UnixStream::pair().unwrap();
+        let mut socket = super::stream::wrap(server.into(), &endpoint());
+        client.write_all(&frame(0x82, b"data")).await.unwrap();
+        assert!(!socket.reader.is_disconnected());
+        if sends_close_frame {
+            client.write_all(&frame(0x88, b"")).await.unwrap();
+            assert_eq!(socket.reader.read(&mut [0; 64]).await.unwrap(), 4);
+        } else {
+            client.shutdown().await.unwrap();
+        }
+        assert!(socket.reader.is_disconnected(), "{sends_close_frame}");
+    }
 }
