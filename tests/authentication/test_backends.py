@@ -223,6 +223,20 @@ class Negated(unittest.TestCase):
         self.assertEqual(admitted, {"bob": [], "carol": ["spelled", "alias"]})
 
 
+class Reconfigured(unittest.TestCase):
+    def test_a_session_of_an_internal_user_ends_with_the_internal_backend(self):
+        with Service() as service, Cluster("auth.backends=['http', 'internal']", *urls(service), nodes=1) as cluster:
+            node = cluster.nodes[0]
+            page = {"x-warren-page": "1"}
+            _, headers, _ = send("POST", f"{node.http}/api/login", page, "username=guest&password=guest")
+            page["Cookie"] = headers["Set-Cookie"].split(";")[0]
+            for backends, expected in (('["internal", "http"]', 200), ('["http"]', 401)):
+                node.stop()
+                cluster.run(node, WARREN_AUTH__BACKENDS=backends)
+                eventually("serving", lambda: client(node, "web").opens("/") == "ok")
+                self.assertEqual(send("GET", f"{node.http}/api/whoami", page)[0], expected, backends)
+
+
 class Cached(unittest.TestCase):
     """One node that logs everything. Both backends need TLS and a client certificate."""
 
@@ -314,6 +328,13 @@ class Cached(unittest.TestCase):
             [WARREN, "config", "show", "--config", self.node.directory / "config.toml", *options])
         self.assertIn(READER.encode(), shown)
         self.assertNotIn(b"s3cret", shown)
+
+    def test_a_directory_that_demands_tls_is_unavailable_without_it(self):
+        settings = ("auth.backends=['internal', 'ldap']", f"auth-ldap.servers=['{self.directory.url}']", USER_DN)
+        with Cluster(*settings, nodes=1) as cluster:
+            node = cluster.nodes[0]
+            self.assertEqual(client(node, "alice").opens("/"), "unavailable")
+            eventually("logged", lambda: "the bind failed with result code 13" in log(node))
 
     def test_servers_are_verified(self):
         """The certificate is for 127.0.0.1, but its authority is not trusted. The second node does not verify."""

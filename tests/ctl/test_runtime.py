@@ -5,6 +5,8 @@ import select
 import subprocess
 
 import pika
+from tests.authentication.client import Client
+from tests.authentication.servers import Service
 from tests.ctl.fixtures import NodeTest
 from tests.support.cluster import eventually
 
@@ -27,6 +29,18 @@ class Runtime(NodeTest):
         self.ctl("set_vm_memory_high_watermark", "0")
         failure = json.loads(self.ctl("check_alarms", "--formatter", "json", status=69))
         self.assertEqual((failure["result"], failure["alarms"][0]["resource"]), ("error", "memory"))
+
+    def test_clearing_the_cache_applies_a_revocation(self):
+        service = self.enterContext(Service())
+        paths = "".join(f"auth_http.{name}_path = {service.url}/{name}\n" for name in ("user", "vhost", "resource", "topic"))
+        self.configure(f"auth_backends.1 = cache\nauth_cache.cached_backend = http\nauth_cache.cache_ttl = 3600000\n{paths}")
+        self.start()
+        client = Client(self.port("amqp"), "", "web")
+        self.assertEqual(client.opens("/"), "ok")
+        service.fixed = (200, "deny")
+        self.assertEqual(client.opens("/"), "ok")
+        self.ctl("clear_auth_backend_cache")
+        self.assertEqual(client.opens("/"), "login refused")
 
     def test_the_log(self):
         file = self.target.work / "node.log"

@@ -1,5 +1,7 @@
 """The requests of consoles, exporters and operators on three nodes, and the renewal of access tokens."""
 
+import base64
+import hashlib
 import pathlib
 import random
 import shutil
@@ -154,6 +156,20 @@ class Tools(unittest.TestCase):
         self.assertEqual([(it.mechanism.name, it.iterations) for it in described["app"].scram_credential_infos],
                          [("SCRAM_SHA_256", 4096), ("SCRAM_SHA_512", 4096)])
         self.assertNotIn("imported", described)
+
+    def test_an_imported_password_gets_verifiers_once(self):
+        node = self.cluster.nodes[0]
+
+        def stored_after_import() -> str:
+            node.put("/api/definitions", {"users": [{"name": "listed", "password": "secret", "tags": []}]}, "POST")
+            return next(user["password_hash"] for user in node.get("/api/definitions")["users"] if user["name"] == "listed")
+
+        # RabbitMQ's hash of the same password, which has no verifiers.
+        hashed = base64.b64encode(b"salt" + hashlib.sha256(b"saltsecret").digest()).decode()
+        node.put("/api/users/listed", {"password_hash": hashed, "tags": ""})
+        first = stored_after_import()
+        eventually("described", lambda: "listed" in self.cluster.admin.describe_user_scram_credentials().result(TIMEOUT))
+        self.assertEqual(stored_after_import(), first)
 
     def test_reauthentication_replaces_the_lifetime_and_the_permissions(self):
         self.cluster.create("renewed")

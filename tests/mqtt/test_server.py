@@ -258,6 +258,19 @@ class Server(OnOneNode):
         self.assert_closed(client, 0x98)
         self.assertEqual(watcher.payloads(1), [b"will"])
 
+    def test_a_redrive_ignores_the_death_that_a_will_claims(self):
+        channel = self.api.channel()
+        for queue in ("wills", "claimed"):
+            channel.queue_declare(queue, durable=True)
+        channel.queue_bind("wills", "amq.topic", "last-words")
+        claim = ("x-first-death-queue", "claimed")
+        self.t.connect(will={"topic": "last-words", "payload": b"will", "user": [claim, ("x-notify", "claimed")]}).close()
+        eventually("published", lambda: channel.queue_declare("wills", passive=True).method.message_count)
+        self.api.http("POST", "/api/queues/%2F/wills/redrive", {})
+        _, properties, body = eventually("kept", lambda: (got := channel.basic_get("wills", auto_ack=True))[0] and got)
+        self.assertEqual((body, properties.headers), (b"will", dict([claim])))
+        self.assertIsNone(channel.basic_get("claimed")[0])
+
     def test_ended_sessions_leave_no_queues(self):
         t = self.t
 

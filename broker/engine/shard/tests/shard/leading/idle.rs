@@ -2,8 +2,9 @@
 
 use warren_message::Message;
 use warren_replication::message::SettleReason;
+use warren_replication::step::Write;
 use warren_shard::Settings;
-use warren_shard::step::{Input, Local, ToChannel};
+use warren_shard::step::{Effects, Input, Local, ToChannel};
 use warren_types::Session;
 
 use super::node::{ME, Node, PEER, QUEUE, count, counted, found, key};
@@ -40,6 +41,19 @@ fn the_scrubber_does_not_wake_a_sleeping_queue() {
     let queue = node.shard.replicas().next().unwrap();
     assert!(node.shard.stored_log(queue).unwrap().durable.0 > 1);
     assert_eq!(node.shard.asleep(), 1);
+}
+
+#[test]
+fn a_sleeping_queue_rewrites_its_damaged_checkpoint() {
+    let mut node = Node::new();
+    node.publish(&[b"a"]);
+    idle(&mut node);
+    assert_eq!(node.shard.asleep(), 1);
+    let mut effects = Effects::default();
+    let clock = node.clock();
+    node.shard.turn(clock, [Input::CheckpointDamaged(QUEUE)], &mut effects);
+    let is_rewritten = effects.writes.iter().any(|write| matches!(write, (QUEUE, Some(Write::Checkpoint { .. }))));
+    assert!(is_rewritten, "{:?}", effects.writes);
 }
 
 #[test]
