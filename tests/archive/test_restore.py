@@ -241,6 +241,25 @@ class Restores(unittest.TestCase):
         s3.put(key, contents)
         eventually("passed", lambda: "1 of 1 queues verified" in node.warren("status"), interval=0.2)
 
+    def test_a_restarted_controller_reports_the_last_proof(self) -> None:
+        cluster = self.enterContext(Cluster(*s3.settings("inherited"), "archive.proof-interval=1h"))
+
+        def controller(seen_by: Node) -> str | None:
+            return next((it["name"] for it in seen_by.get("/api/nodes")["nodes"] if it["raft"] == "leader"), None)
+
+        def proven_point(node: Node) -> str:
+            return eventually(f"a proof on {node.name}", lambda: node.get("/api/archive")["proof"], interval=0.2)["point"]
+
+        archive(cluster.nodes[0])
+        [point] = {proven_point(node) for node in cluster.nodes}
+        former = cluster.named(eventually("a controller", lambda: controller(cluster.nodes[0])))
+        survivor = cluster.others(former)[0]
+        former.kill()
+        eventually("replaced", lambda: controller(survivor) not in (None, former.name))
+        await_restorable(survivor)
+        cluster.up()
+        self.assertEqual({proven_point(node) for node in cluster.nodes}, {point})
+
     def test_manifests_expire_with_the_window(self) -> None:
         with Cluster(*s3.settings("window", restore_window="2s"), nodes=1) as cluster:
             [node] = cluster.nodes

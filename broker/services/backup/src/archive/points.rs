@@ -102,8 +102,6 @@ struct Known {
     error: Option<String>,
     nodes: Vec<ArchiveNodeRow>,
     verdict: Verdict,
-    /// This node's last proof in its current term as the controller.
-    proof: Option<Proof>,
 }
 
 impl Known {
@@ -122,6 +120,22 @@ impl Known {
             self.verdict = verdict;
         }
         self.nodes = nodes;
+    }
+
+    /// Replaces this node's verdict. The verdict repeats the last proof, even a predecessor's, because a node that has
+    /// started since then has no other source for it.
+    fn conclude(&mut self, verdict: Verdict) {
+        // This node's previous verdict may have a proof that has not returned through gossip yet.
+        let previous = self.own.verdict.take().filter(|previous| previous.term >= self.verdict.term);
+        let proof = previous.and_then(|previous| previous.proof).or_else(|| self.verdict.proof.clone());
+        self.own.verdict = Some(Verdict { proof, ..verdict });
+    }
+
+    /// Adds a proof to this node's verdict. A successor's verdict takes precedence, because its term is higher.
+    fn add_proof(&mut self, proof: Proof) {
+        if let Some(verdict) = &mut self.own.verdict {
+            verdict.proof = Some(proof);
+        }
     }
 }
 
@@ -303,7 +317,6 @@ impl RestorePoints {
             let term = self.leading_term();
             if controller.as_ref().is_some_and(|controller| Some(controller.term()) != term) {
                 controller = None;
-                self.known.lock().proof = None;
             }
             let Some(term) = term else { continue };
             let controller = controller.get_or_insert_with(|| Controller::new(self, bucket, term, started));
@@ -311,10 +324,9 @@ impl RestorePoints {
             if verdict.latest.is_some() && verdict.latest == controller.marker().latest() {
                 markers.send_replace(controller.marker().clone());
             }
-            verdict.proof.clone_from(&self.known.lock().proof);
             verdict.error = verdict.error.map(shorten);
             verdict.conflict = verdict.conflict.map(shorten);
-            self.report(|known| known.own.verdict = Some(verdict)).await;
+            self.report(|known| known.conclude(verdict)).await;
         }
     }
 
@@ -331,11 +343,13 @@ impl RestorePoints {
                 continue;
             }
             let marker = markers.borrow_and_update().clone();
+            let mut pause = retry;
             if let Some((mut result, point)) = prover.prove(bucket, &marker).await.zip(marker.latest()) {
                 result.error = result.error.map(shorten);
-                self.known.lock().proof = Some(Proof { point, result });
+                let proof = Proof { point, result };
+                pause = pause_after(&proof);
+                self.report(|known| known.add_proof(proof)).await;
             }
-            let pause = self.known.lock().proof.as_ref().map_or(retry, pause_after);
             tokio::time::sleep(pause).await;
             // The node may no longer be the controller.
             markers.mark_unchanged();
@@ -403,4 +417,34 @@ impl RestorePoints {
 
 fn shorten(text: String) -> String {
     text.chars().take(MAX_TEXT).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: WallTime = WallTime::from_millis(1);
+    const SECOND: WallTime = WallTime::from_millis(2);
+
+    fn proof(point: WallTime) -> Proof {
+        Proof { point, result: ArchiveProof::default() }
+    }
+
+    /// Concludes a round, and returns the point of the gossiped proof.
+    fn round(known: &mut Known, term: u64) -> Option<WallTime> {
+        known.conclude(Verdict { term, ..Verdict::default() });
+        Some(known.own.verdict.as_ref()?.proof.as_ref()?.point)
+    }
+
+    #[test]
+    fn a_controller_gossips_the_proof_of_the_newest_term() {
+        let mut known = Known::default();
+        assert_eq!(round(&mut known, 1), None);
+        known.add_proof(proof(FIRST));
+        assert_eq!(round(&mut known, 2), Some(FIRST), "a re-election must not lose the proof");
+        known.update(Vec::new(), Some(Verdict { term: 3, proof: Some(proof(SECOND)), ..Verdict::default() }));
+        // A slow proof ends after the node was deposed.
+        known.add_proof(proof(FIRST));
+        assert_eq!(round(&mut known, 4), Some(SECOND));
+    }
 }
