@@ -12,6 +12,7 @@ from tests.support.cluster import Cluster, eventually, in_sync
 
 HERE = "amqp://"
 BATCH = 100
+MAX_MESSAGE_SIZE = 400_000
 
 
 def numbered(number):
@@ -127,7 +128,7 @@ class WithWarren(WithAnyBroker, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.remote = Broker.of(cls.enterClassContext(Cluster(nodes=1)))
+        cls.remote = Broker.of(cls.enterClassContext(Cluster(f"amqp.max-message-size={MAX_MESSAGE_SIZE}", nodes=1)))
         [cls.port] = cls.remote.ports
 
     def far_queue(self, name, **arguments):
@@ -144,6 +145,28 @@ class WithWarren(WithAnyBroker, unittest.TestCase):
             copy = receiver.receive()
             self.assertEqual(copy.application["number"], number)
             self.far.settle("accepted", copy.id)
+
+    def test_messages_that_fill_the_prefetch_and_always_fail_block_no_others(self):
+        sender = self.broker.connect().sender(self.queue("mixed"))
+        too_large = message(bytes(MAX_MESSAGE_SIZE + 1))
+        self.assertEqual(sender.publish(too_large, too_large, numbered(0)), ["accepted"] * 3)
+        target = self.far_queue("passed")
+        self.shovel("mixed", end("src", HERE, "/queues/mixed"), end("dest", self.uri, target), {"src-prefetch-count": 2})
+        self.addCleanup(self.broker.http, "DELETE", "/api/parameters/shovel/%2F/mixed")
+        self.assertEqual(self.far.receiver(target, 1).receive().application["number"], 0)
+        eventually("kept at the source", lambda: self.cluster.nodes[0].queue("mixed")["messages"] == 2)
+
+    def test_a_deleted_shovel_returns_its_held_messages_in_order(self):
+        target = self.far_queue("tiny", **{"x-max-length": 1, "x-overflow": "reject-publish"})
+        self.publish(self.far.sender(self.far_queue("returned")), range(4))
+        self.shovel("deleted", end("src", self.uri, "/queues/returned"), end("dest", self.uri, target))
+        eventually("blocked", lambda: "rejects messages" in self.status("deleted").get("why", ""))
+        self.broker.http("DELETE", "/api/parameters/shovel/%2F/deleted")
+        eventually("returned", lambda: self.remote.http("GET", "/api/queues/%2F/returned")["messages_ready"] == 3)
+        receiver = self.far.receiver("/queues/returned", 4)
+        copies = [receiver.receive() for _ in range(3)]
+        # A released message has had no failed delivery, unlike one that a closed connection leaves behind.
+        self.assertEqual([(it.application["number"], it.header.delivery_count or 0) for it in copies], [(1, 0), (2, 0), (3, 0)])
 
     def test_an_imported_shovel_reports_why_it_cannot_run(self):
         wrong_password = self.uri.replace(":guest@", ":wrong@")

@@ -41,6 +41,8 @@ pub struct Receiver {
     /// The maximum number of messages in all.
     limit: u64,
     received: u64,
+    /// The messages up to this number do not count against `prefetch`.
+    window_start: u64,
     delivery_count: u32,
     credit: u32,
     /// Numbers and delivery IDs, in ascending order.
@@ -77,6 +79,7 @@ impl Receiver {
             prefetch: 0,
             limit: 0,
             received: 0,
+            window_start: 0,
             delivery_count,
             credit: 0,
             unsettled,
@@ -116,10 +119,17 @@ impl Receiver {
         self.renew_credit();
     }
 
+    /// Stops counting the messages that have arrived against the prefetch. They stay unsettled.
+    pub fn renew_window(&mut self) {
+        self.window_start = self.received;
+        self.renew_credit();
+    }
+
     /// Credit is renewed in steps of a quarter, because each step costs the broker a request to its queue.
     fn renew_credit(&mut self) {
         let incomplete = u64::from(self.partial.is_some());
-        let room = u64::from(self.prefetch).saturating_sub(self.unsettled.len() as u64);
+        let uncounted = self.unsettled.partition_point(|(number, _)| *number <= self.window_start);
+        let room = u64::from(self.prefetch).saturating_sub((self.unsettled.len() - uncounted) as u64);
         let wanted = room.min(self.limit.saturating_sub(self.received)).saturating_sub(incomplete) as u32;
         if wanted < self.credit || wanted - self.credit > wanted / 4 {
             self.credit = wanted;

@@ -109,7 +109,7 @@ pub(super) trait Source: Send {
     fn is_consuming(&self) -> bool;
 
     /// Starts with a new prefetch window. The messages that were delivered stay unacknowledged.
-    fn renew(&mut self) {}
+    fn renew(&mut self);
 
     /// The next message among the frames that were read.
     fn next(&mut self) -> Result<Option<Delivery>, LinkError>;

@@ -82,6 +82,10 @@ impl Source for Consumer {
         self.is_consuming
     }
 
+    fn renew(&mut self) {
+        self.receiver.renew_window();
+    }
+
     fn next(&mut self) -> Result<Option<Delivery>, LinkError> {
         let received = self.receiver.next_delivery().map_err(LinkError::source)?;
         Ok(received.map(|it| {
