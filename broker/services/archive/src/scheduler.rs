@@ -27,6 +27,8 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 struct Queue {
     tracker: Tracker,
     is_busy: bool,
+    /// Whether the clock was set back during the running job, which has a copy of the times from before.
+    has_outdated_job: bool,
     /// The end of the last upload job, or of the backoff after it.
     not_before: WallTime,
 }
@@ -159,6 +161,7 @@ impl<H: Host> Scheduler<H> {
             for id in Vec::from_iter(self.queues.keys().copied()) {
                 self.update(id, |queue| {
                     queue.tracker.reset_times();
+                    queue.has_outdated_job = queue.is_busy;
                     queue.not_before = IMMEDIATELY;
                 });
             }
@@ -198,7 +201,12 @@ impl<H: Host> Scheduler<H> {
         let now = self.context.host.now();
         let mut queue = known.unwrap_or_else(|| {
             let writer = self.context.new_writer();
-            Queue { tracker: Tracker::new(progress.epoch, writer), is_busy: false, not_before: now }
+            Queue {
+                tracker: Tracker::new(progress.epoch, writer),
+                is_busy: false,
+                has_outdated_job: false,
+                not_before: now,
+            }
         });
         queue.tracker.observe(&progress, self.polled_at, now, &self.context.settings);
         let completeness = Completeness { epoch: progress.epoch, lacks_after: queue.tracker.current_at };
@@ -213,6 +221,9 @@ impl<H: Host> Scheduler<H> {
         self.update(job.queue, |queue| {
             if queue.tracker.leadership.writer == job.started_by {
                 queue.tracker.leadership = job.leadership;
+                if std::mem::take(&mut queue.has_outdated_job) {
+                    queue.tracker.reset_times();
+                }
                 queue.is_busy = false;
                 queue.not_before = queue.not_before.max(not_before);
             }

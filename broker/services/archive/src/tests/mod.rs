@@ -160,6 +160,21 @@ async fn a_busy_queue_is_uploaded_once_per_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn uploads_continue_after_the_clock_is_set_back() {
+    let world = World::new(0);
+    for _ in 0..5 {
+        world.node.change(QUEUE, Log::publish);
+        pass(1).await;
+    }
+    *world.node.setback.lock() = Duration::from_secs(3_600);
+    world.node.change(QUEUE, Log::publish);
+    pass(10).await;
+    world.assert_current();
+    assert!(world.archiver.status().current_at <= world.node.now());
+    world.assert_restorable(QUEUE, &[world.node.now()]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_is_reported_and_its_requests_are_limited() {
     let world = World::new(0);
     pass(5).await;

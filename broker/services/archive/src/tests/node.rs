@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -143,6 +144,8 @@ pub(super) struct State {
 pub(super) struct FakeNode {
     pub(super) state: Arc<Mutex<State>>,
     started: Instant,
+    /// How far the clock has been set back.
+    pub(super) setback: Arc<Mutex<Duration>>,
 }
 
 impl FakeNode {
@@ -157,7 +160,7 @@ impl FakeNode {
             fault_rate: 0.0,
             random,
         };
-        Self { state: Arc::new(Mutex::new(state)), started: Instant::now() }
+        Self { state: Arc::new(Mutex::new(state)), started: Instant::now(), setback: Arc::default() }
     }
 
     pub(super) fn injects_fault(&self) -> bool {
@@ -211,7 +214,7 @@ impl Host for FakeNode {
     }
 
     fn now(&self) -> WallTime {
-        WallTime::from_millis(1_700_000_000_000).plus(self.started.elapsed())
+        WallTime::from_millis(1_700_000_000_000).plus(self.started.elapsed()).minus(*self.setback.lock())
     }
 
     fn has_lease(&self) -> bool {
