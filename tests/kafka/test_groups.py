@@ -13,8 +13,11 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import AdminClient, NewPartitions
+from tests.kafka.differential.program import errors
 from tests.kafka.groups import answered, checked, commit, coordinator, listed, retried
 from tests.kafka.harness import KafkaCluster
+from tests.kafka.test_tools import call
+from tests.kafka.wire import Client
 from tests.support.cluster import TIMEOUT, eventually
 
 PROTOCOLS = ("classic", "consumer")
@@ -153,6 +156,22 @@ class Groups(unittest.TestCase):
             answered(delete)
             self.assertEqual((self.offsets(name), name in listed(admin)), ({}, False))
             self.assert_fails(KafkaError.GROUP_ID_NOT_FOUND, delete)
+
+    def test_a_member_fetches_offsets_only_in_its_epoch(self):
+        self.cluster.create("fenced")
+        member = self.join("fenced", "consumer", "fenced")
+        self.wait("assigned", member.partitions)
+        member_id = member.consumer.memberid()
+
+        def fetch(member_id: str, epoch: int) -> set[str]:
+            group = {"group_id": "fenced", "member_id": member_id, "member_epoch": epoch, "topics": None}
+            with Client(self.cluster.address(coordinator(self.cluster))) as client:
+                return errors(call(client, "OffsetFetch", 9, groups=[group]))
+
+        self.wait("stale", lambda: fetch(member_id, 1000) == {"STALE_MEMBER_EPOCH"})
+        self.wait("unknown", lambda: fetch("other", 1) == {"UNKNOWN_MEMBER_ID"})
+        # The client does not reveal its epoch.
+        self.wait("accepted in one epoch", lambda: sum(not fetch(member_id, epoch) for epoch in range(5)) == 1)
 
     def test_a_pattern_follows_new_topics_and_partitions(self):
         self.cluster.create("log.a")

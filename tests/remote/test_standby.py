@@ -243,6 +243,27 @@ class Standby(unittest.TestCase):
         self.assertEqual(empty(channel, "orders"), [*range(200, 205), *range(100, 110)])
         self.assertEqual(empty(channel, "new"), [0, 1, 2])
 
+    def test_a_failed_transfer_is_reported_and_loses_nothing(self):
+        berlin, paris = self.sites(1)
+        channel = filled(berlin, "orders", range(2))
+        follow(paris, berlin)
+        await_lengths(paris, orders=2)
+        paris.kill_all()
+        channel.queue_declare("new", durable=True)
+        send(channel, "new", range(3))
+        berlin.kill_all()
+        paris.up()
+        standby(paris, "take-over", "--force")
+        paris.nodes[0].put("/api/vhost-limits/%2F/max-queues", {"value": 1})
+
+        berlin.up()
+        reported = "queue 'new' in vhost '/' cannot be handed over"
+        eventually("reported", lambda: reported in command(berlin, "standby", "status").stdout, interval=0.2)
+        self.assertEqual(lengths(berlin)["new"], 3)
+        paris.nodes[0].put("/api/vhost-limits/%2F/max-queues", {"value": 2})
+        await_lengths(paris, orders=2, new=3)
+        await_lengths(berlin, orders=2, new=3)
+
     def orphaned_standby(self, delay):
         """A standby whose active site has died with two messages that are due after `delay` ms. `None` if it died too late."""
         berlin, paris = self.sites(1)

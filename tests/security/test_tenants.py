@@ -151,6 +151,24 @@ class Tenants(unittest.TestCase):
         self.link("shovels", lambda row: "access to exchange 'amq.fanout'" in (row["last_error"] or ""))
         self.assertEqual(amqp.ready(target, "victim"), 0)
 
+    def test_a_shovel_needs_the_topic_permission_for_its_binding(self):
+        self.channel(self.own, "to")
+        self.must("PUT", f"topic-permissions/{self.own}/{self.user}", {"exchange": "amq.topic", "write": ".*", "read": "^public"})
+        path = f"parameters/shovel/{self.own}/s"
+        value = {"src-uri": f"amqp:///{self.own}", "src-exchange": "amq.topic", "dest-uri": f"amqp:///{self.own}", "dest-queue": "to"}
+        self.refused(400, "access to topic 'secret.#'", "PUT", path, {"value": value | {"src-exchange-key": "secret.#"}})
+        self.must("PUT", path, {"value": value | {"src-exchange-key": "public.#"}}, user=self.user)
+        self.link("shovels", lambda row: row["state"] == "running")
+        self.must("PUT", f"topic-permissions/{self.own}/{self.user}", {"exchange": "amq.topic", "write": ".*", "read": "^$"})
+        self.link("shovels", lambda row: "access to topic 'public.#'" in (row["last_error"] or ""))
+
+    def test_a_shovel_with_an_invalid_owner_is_not_imported_as_the_operators(self):
+        parameter = {"component": "shovel", "name": "s", "owner": 7} | shovel(self.other, "from", self.own, "to")
+        status, body = self.ask("POST", f"definitions/{self.own}", {"parameters": [parameter]})
+        self.assertEqual(status, 400)
+        self.assertIn("invalid `owner`", json.dumps(body))
+        self.assertEqual(self.must("GET", f"parameters/shovel/{self.own}"), [])
+
     def test_federation_has_the_rights_of_the_upstreams_owner(self):
         self.channel(self.other, "secret")
         self.channel(self.own, "secret")

@@ -242,6 +242,7 @@ mod tests {
     use warren_amqp::ShortStr;
 
     use super::*;
+    use crate::spool::{self, Spool};
 
     fn delivery(tag: u64, key: &str) -> Delivery {
         Delivery { tag, routing_key: ShortStr::truncated(key), body: vec![0; 10].into(), ..Delivery::default() }
@@ -386,6 +387,34 @@ mod tests {
         assert_eq!(publish(&mut flow, [6], later), [2]);
         flow.answered(4..=4, true);
         assert_eq!((flow.settle(later).through, flow.parked()), (Some(2), 0));
+    }
+
+    #[tokio::test]
+    async fn parked_refused_unanswered_and_fresh_messages_are_spooled_and_keep_their_place() {
+        let mut flow = Flow::new();
+        let now = Instant::now();
+        assert_eq!(publish(&mut flow, [1], now), [1]);
+        flow.isolate(now);
+        assert_eq!(publish(&mut flow, [2, 3], now), [2, 3]);
+        flow.answered(1..=1, false);
+        flow.settle(now);
+        flow.take(delivery(4, "k"));
+
+        let directory = tempfile::tempdir().unwrap();
+        let mut spool = Spool::new(directory.path().to_owned());
+        spool.store(flow.deliveries_mut().collect()).await.unwrap();
+        assert_eq!((spool.bytes(), flow.total_bytes(), flow.parked()), (40, 40, 1));
+
+        flow.answered(2..=2, false);
+        flow.settle(now);
+        let later = now + Duration::from_secs(60);
+        for tag in 1..=4 {
+            let loaded = spool::load(flow.next(later).unwrap().clone()).await.unwrap();
+            assert_eq!((loaded.tag, loaded.body), (tag, delivery(tag, "k").body));
+            flow.answered(tag + 2..=tag + 2, true);
+            flow.settle(later);
+        }
+        assert_eq!((spool.bytes(), flow.total_bytes()), (0, 0));
     }
 
     #[test]

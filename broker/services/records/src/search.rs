@@ -303,7 +303,24 @@ impl<'a> Scan<'a> {
 
 #[cfg(test)]
 mod tests {
+    use warren_message::{Envelope, Format, Message};
+
     use super::*;
+
+    #[test]
+    fn unreadable_batches_are_skipped_and_the_first_ones_are_reported() {
+        let search = Search { begin: Begin::Offset(0), key: None, cursor: None, count: 1, truncate: 0 };
+        let mut scan = Scan::new(&search);
+        let envelope = Envelope { format: Format::KAFKA_BATCH, ..Envelope::default() }.encode();
+        let message = Message { envelope, body: "not a batch".into(), ..Message::default() };
+        for offset in 0..150 {
+            let stored = Stored { offset: Offset(offset), time: 0, message: message.clone() };
+            assert!(scan.examine(3, &stored).is_continue());
+        }
+        let reported: Vec<_> = scan.found.unreadable.iter().map(ToString::to_string).collect();
+        assert_eq!(reported, Vec::from_iter((0..100).map(|offset| format!("3:{offset}"))));
+        assert!(scan.found.records.is_empty());
+    }
 
     #[test]
     fn a_cursor_is_read_as_it_was_written() {

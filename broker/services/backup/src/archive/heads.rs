@@ -296,3 +296,43 @@ async fn read_page(
     }
     Ok(intact.into_iter().max_by_key(|page| page.version))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const QUEUE: QueueId = QueueId(1);
+
+    fn ms(millis: u64) -> WallTime {
+        WallTime::from_millis(millis)
+    }
+
+    fn head(began: WallTime) -> Head {
+        Head { began: Some(began), ..Head::default() }
+    }
+
+    #[test]
+    fn an_earlier_head_stays_until_its_successor_precedes_the_window() {
+        let mut heads = Heads::default();
+        heads.insert(QUEUE, Head { earlier: vec![head(ms(200)), head(ms(100))], ..head(ms(300)) });
+        for (since, needed) in [(200, vec![head(ms(200)), head(ms(100))]), (300, vec![head(ms(200))]), (301, vec![])] {
+            heads.renew(ms(since));
+            assert_eq!(heads.pages[0][&QUEUE].earlier, needed, "since {since}");
+        }
+    }
+
+    #[test]
+    fn a_retired_head_stays_until_it_precedes_the_window() {
+        let mut heads = Heads::default();
+        heads.insert(QUEUE, head(ms(100)));
+        heads.insert(QueueId(2), head(ms(100)));
+        heads.update(QueueId(2), None, ms(500));
+        for (since, kept) in [(500, vec![QUEUE, QueueId(2)]), (501, vec![QUEUE])] {
+            heads.unwritten.clear();
+            heads.renew(ms(since));
+            assert_eq!(Vec::from_iter(heads.pages[0].keys().copied()), kept);
+            assert_eq!(Vec::from_iter(heads.page_of.keys().copied()), kept);
+            assert!(heads.unwritten.contains(&0), "unchanged pages are written too");
+        }
+    }
+}

@@ -202,6 +202,16 @@ mod tests {
     }
 
     #[test]
+    fn a_jump_is_recognized_although_nodes_follow_it_at_different_times() {
+        let timeline = timeline(&[[ms(100_000), ms(900_000)], [ms(920_000), ms(916_000)]], true);
+        let contains = |from, to| timeline.contains(Jump { from: ms(from), to: ms(to), is_observed: true });
+        assert!(contains(103_000, 903_000) && contains(917_000, 913_000));
+        assert!(!contains(160_000, 960_000), "a later jump of the same size");
+        assert!(!contains(100_000, 500_000), "a smaller jump at the same time");
+        assert!(!contains(916_000, 920_000), "the correction of a small jump");
+    }
+
+    #[test]
     fn downtime_is_a_clock_error_only_if_it_is_reverted() {
         let jumps = [[ms(100_000), ms(900_000)], [ms(920_000), ms(120_000)]];
         assert_eq!(timeline(&jumps[..1], false).locate(ms(110_000)).1, ClockErrors::default());
