@@ -21,7 +21,7 @@ use super::controller::{Controller, leaders};
 use super::declarations::Declarations;
 use super::heads::{Heads, Observation, REWRITE_PERIOD};
 use super::marker::Marker;
-use super::proof::Prover;
+use super::proof::{Failure, Prover};
 use super::saved_window::{SavedWindow, Window};
 use super::{cluster_time, distance, document, rfc3339, whole_millis};
 use crate::save::millis;
@@ -85,6 +85,8 @@ impl Verdict {
 pub(super) struct Proof {
     point: WallTime,
     result: ArchiveProof,
+    #[serde(default)]
+    failures: Vec<Failure>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -339,14 +341,18 @@ impl RestorePoints {
             let retry = interval.min(PROOF_RETRY);
             let pause_after = |proof: &Proof| if proof.result.error.is_some() { retry } else { interval };
             let is_recent = |proof: &Proof| distance(cluster_time(), proof.point) < whole_millis(pause_after(proof));
-            if self.known.lock().verdict.proof.as_ref().is_some_and(is_recent) {
+            let last = self.known.lock().verdict.proof.clone();
+            if last.as_ref().is_some_and(is_recent) {
                 continue;
+            }
+            if let Some(last) = &last {
+                prover.inherit(&last.failures);
             }
             let marker = markers.borrow_and_update().clone();
             let mut pause = retry;
             if let Some((mut result, point)) = prover.prove(bucket, &marker).await.zip(marker.latest()) {
                 result.error = result.error.map(shorten);
-                let proof = Proof { point, result };
+                let proof = Proof { point, result, failures: prover.failures() };
                 pause = pause_after(&proof);
                 self.report(|known| known.add_proof(proof)).await;
             }
@@ -427,7 +433,7 @@ mod tests {
     const SECOND: WallTime = WallTime::from_millis(2);
 
     fn proof(point: WallTime) -> Proof {
-        Proof { point, result: ArchiveProof::default() }
+        Proof { point, result: ArchiveProof::default(), failures: Vec::new() }
     }
 
     /// Concludes a round, and returns the point of the gossiped proof.

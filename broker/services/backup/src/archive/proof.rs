@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use rand::seq::{IndexedRandom, SliceRandom};
+use serde::{Deserialize, Serialize};
 use warren_bucket::{Bucket, BucketError};
 use warren_http_client::model::{ArchiveProof, ArchivedQueue};
 use warren_replication::archive::Run;
@@ -29,6 +30,13 @@ struct Check {
     proof: u64,
     error: Option<String>,
     /// The entry whose sample could not be read. Another sample would hide the damage.
+    suspect: Option<Index>,
+}
+
+/// A queue that failed its last check. The next controller repeats that check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Failure {
+    queue: u64,
     suspect: Option<Index>,
 }
 
@@ -76,6 +84,23 @@ impl Prover {
         proof.verified_queues = self.checks.len() as u64 - proof.failed_queues;
         proof.error = plan.damage.iter().chain(errors()).next().cloned();
         Some(proof)
+    }
+
+    /// The first failures. They are gossiped, so their number is limited.
+    pub(super) fn failures(&self) -> Vec<Failure> {
+        let failed = self.checks.iter().filter(|(_, check)| check.error.is_some());
+        failed.map(|(&queue, check)| Failure { queue, suspect: check.suspect }).take(MAX_QUEUES).collect()
+    }
+
+    /// Takes over another controller's failures, so that proofs keep failing until these queues have passed.
+    pub(super) fn inherit(&mut self, failures: &[Failure]) {
+        for failure in failures {
+            let check = self.checks.entry(failure.queue).or_insert(Check { proof: 0, error: None, suspect: None });
+            if check.error.is_none() {
+                check.error = Some("a queue failed an earlier proof, and has not been checked again".to_owned());
+                check.suspect = failure.suspect;
+            }
+        }
     }
 
     /// The queues with the oldest checks. Failed ones get up to half of the turns, so that a repair shows soon.
@@ -143,4 +168,23 @@ async fn check_listing(bucket: &Bucket, queue: QueueId, run: Run, bytes: &mut us
         next = reached;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_controller_first_checks_the_queue_that_failed() {
+        let mut predecessor = Prover::default();
+        predecessor.checks.insert(3, Check { proof: 1, error: None, suspect: None });
+        predecessor.checks.insert(700, Check { proof: 1, error: Some("damaged".to_owned()), suspect: Some(Index(9)) });
+        let mut successor = Prover::default();
+        successor.inherit(&predecessor.failures());
+
+        let queue = |id| ArchivedQueue { id, vhost: "/".to_owned(), name: format!("q{id}"), request: None };
+        let queues = Vec::from_iter((0..1_000).map(queue));
+        assert_eq!(successor.due(queues.iter().collect())[0].id, 700);
+        assert_eq!(successor.failures(), [Failure { queue: 700, suspect: Some(Index(9)) }]);
+    }
 }
