@@ -29,7 +29,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rabbitmq", required=True, type=int, nargs=4, metavar=("AMQP", "HTTP", "STOMP", "MQTT"), help="RabbitMQ's ports")
     parser.add_argument("--programs", type=int, default=100, help="the number of programs")
-    parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
+    parser.add_argument("--seed", type=int, help="the first seed; by default, derived from the hash of the commit")
     parser.add_argument("--replay", nargs="+", type=pathlib.Path, metavar="FILE", help="run these programs instead")
     parser.add_argument("--with", dest="forced", nargs="+", default=[], choices=FEATURES, metavar="FEATURE", help=", ".join(FEATURES))
     parser.add_argument("--without", dest="excluded", nargs="+", default=[], choices=FEATURES, metavar="FEATURE")

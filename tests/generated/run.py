@@ -137,7 +137,7 @@ def run_seeds(seeds: range, options: argparse.Namespace) -> bool:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=10, help="the number of seeds")
-    parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
+    parser.add_argument("--seed", type=int, help="the first seed; by default, derived from the hash of the commit")
     parser.add_argument("--minutes", type=float, default=float("inf"), help="start no further seed after this time")
     parser.add_argument("--jobs", type=int, default=1, help="the number of seeds that run at the same time")
     parser.add_argument("--simulator", help="run in virtual time, below this program from tests/virtual-time")

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds and runs the membership simulation. Usage: run.sh [OPTIONS OF THE PROGRAM]
-# Without options, it replays the stored histories, and then runs SEEDS seeds that follow the time of the commit.
+# Without options, it replays the stored histories, and then runs SEEDS seeds that follow the hash of the commit.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -10,4 +10,5 @@ if (($# > 0)); then
     exec "$simulation" "$@"
 fi
 "$simulation" --history tests/membership-simulation/histories/*.json
-"$simulation" --first "$(git log -1 --format=%ct 2>/dev/null || echo 0)" --seeds "${SEEDS:-300}"
+commit=$(git log -1 --format=%H 2>/dev/null || echo 0)
+"$simulation" --first "$((16#${commit:0:7}))" --seeds "${SEEDS:-300}"

@@ -129,7 +129,7 @@ def main() -> None:
     parser.add_argument("--verbose", action="store_true", help="print every request with both responses")
     parser.add_argument("--record", action="store_true", help="only replace the recording")
     parser.add_argument("--document", action="store_true", help="only update the table of differences in the manual")
-    parser.add_argument("--programs", type=int, help="compare this many programs, whose seeds follow the time of the commit")
+    parser.add_argument("--programs", type=int, help="compare this many programs, whose seeds follow the hash of the commit")
     options = parser.parse_args()
     if options.programs and options.seeds == RECORDED_SEEDS:
         first = seed_of_the_commit()

@@ -26,7 +26,7 @@ mod world;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use clap::Parser;
 
 use crate::history::History;
@@ -48,7 +48,7 @@ struct Options {
     /// The number of seeds that run at the same time.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Runs only this seed.
+    /// Runs only this seed. If it passes, a second run must have the same packets and the same log.
     #[arg(long, group = "single")]
     seed: Option<u64>,
     /// Runs only the histories in these files.
@@ -93,7 +93,14 @@ fn replay(name: &str, history: History, options: &Options) -> anyhow::Result<()>
         print!("{}", warren_history::to_text(&history));
         return Ok(());
     }
-    let Report { failure, simulated, changes, .. } = runner::run(&history, options.log)?;
+    let report = runner::run(&history, options.log)?;
+    // A run of many seeds also fails for a seed that does not repeat, and the seed's replay must reproduce that.
+    if options.seed.is_some() && report.failure.is_none() {
+        eprintln!("{name} runs a second time");
+        let second = runner::run(&history, options.log)?;
+        ensure!(second == report, "{name} has failed: a second run has other packets or another log");
+    }
+    let Report { failure, simulated, changes, .. } = report;
     let Some(failure) = failure else {
         println!("{name} has passed: {} simulated seconds with {changes} changes", simulated.as_secs());
         return Ok(());

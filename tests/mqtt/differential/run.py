@@ -64,7 +64,7 @@ def run_all(brokers: Brokers, programs: list[Program], jobs: int, max_failures: 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=int, default=100, help="the number of programs")
-    parser.add_argument("--seed", type=int, help="the first seed; by default, the time of the commit")
+    parser.add_argument("--seed", type=int, help="the first seed; by default, derived from the hash of the commit")
     parser.add_argument("--replay", nargs="+", type=pathlib.Path, metavar="FILE", help="run these programs instead")
     parser.add_argument("--without", nargs="+", default=[], choices=FEATURES, metavar="FEATURE", help=", ".join(FEATURES))
     parser.add_argument("--jobs", type=int, default=16, help="the number of programs that run at a time")
