@@ -1,5 +1,6 @@
 """Collects the cluster's reports, and has the oracle compare them with the truth."""
 
+import collections
 import dataclasses
 import http.client
 import json
@@ -11,10 +12,10 @@ from typing import Any
 
 from tests.generated.cluster import PlannedCluster
 from tests.generated.generator import CLOCK_FAULTS
-from tests.generated.ledger import Ledger
+from tests.generated.ledger import Ledger, Peak
 from tests.generated.oracle import reports
 from tests.generated.oracle.history import History, Violation
-from tests.generated.plan import Plan, Queue
+from tests.generated.plan import Plan, Queue, Table
 from tests.support.cluster import Node, response_to
 
 # The longest time for which a report may lag behind the truth.
@@ -26,6 +27,7 @@ HEALTH_PATHS = ("/health", "/health/primary?vhost=%2F", "/health/ready", "/healt
                 "/api/health/checks/reached-target-cluster-size")
 # The exit status of a command whose node or cluster is unavailable.
 UNAVAILABLE = 3
+MESSAGE_COLUMNS = ("ready", "unacked")
 
 
 class Failed(Exception):
@@ -52,6 +54,7 @@ class Inspector:
         self.truth = reports.Truth(plan.machines.names)
         self.violations: list[Violation] = []
         self.turn = 0
+        self.highest: collections.Counter[tuple[str, str]] = collections.Counter()
 
     def live_nodes(self) -> list[Node]:
         return [node for node in self.cluster.nodes if node.name not in self.truth.down]
@@ -69,6 +72,14 @@ class Inspector:
             text = f"warren {' '.join(arguments)} exited with {result.returncode}: {result.stdout[:500]} {result.stderr[:500]}"
             self.violations.append(Violation("exit status", text))
         return result
+
+    def record_peaks(self, queue: str, row: Table, columns: tuple[str, ...]) -> None:
+        """The oracle judges counts at the end, when it knows where each message can have been."""
+        for column in columns:
+            count = row.get(column) or 0
+            if count > self.highest[queue, column]:
+                self.highest[queue, column] = count
+                self.ledger.peaks.append(Peak(queue, column, count, time.monotonic()))
 
     def history(self) -> History:
         """The operations and sessions so far, without the costly index of messages."""
@@ -101,8 +112,13 @@ class Inspector:
         node = self.any_node()
         strict = node.attempt("status", "--strict", "--json")
         health = {it.name: {path: health_status(it, path) for path in HEALTH_PATHS} for it in self.live_nodes()}
-        queues = document(node.attempt("queues", "--json"), [])
-        return reports.Reports(document(strict, {}), strict.returncode, node.attempt("status").returncode, queues, health)
+        listing = node.attempt("queues", "--json")
+        rows = document(listing, [])
+        planned = {it.name for it in self.plan.queues}
+        for row in rows:
+            if row["name"] in planned:
+                self.record_peaks(row["name"], row, (*MESSAGE_COLUMNS, "consumers"))
+        return reports.Reports(document(strict, {}), strict.returncode, node.attempt("status").returncode, rows, health, listing.returncode)
 
     def await_truth(self, when: str, remedy: Callable[[], None] = lambda: None) -> None:
         """Waits until all reports agree with the truth. `remedy` does what the manual asks of an operator meanwhile."""
@@ -132,10 +148,11 @@ class Inspector:
         while True:
             has_had_consumers = queue.name in history.shovels or any(it.queue == queue.name for it in self.plan.consumers)
             backlog = reports.Backlog(history.rules(queue.name), queue.name in self.truth.paused, has_had_consumers)
-            explanation = document(self.command("queues", "explain", queue.name), None)
-            errors = list(reports.explanation_errors(backlog, explanation)) if explanation else []
+            explanation = document(self.command("queues", "explain", queue.name), {})
+            self.record_peaks(queue.name, explanation, MESSAGE_COLUMNS)
+            errors = list(reports.explanation_errors(backlog, explanation))
             # A handover makes a queue unavailable for a moment.
-            if not errors or explanation["cause"] != "unavailable" or time.monotonic() > deadline:
+            if not errors or explanation.get("cause") != "unavailable" or time.monotonic() > deadline:
                 self.violations += [Violation("explain", f"{queue.name}: {it}") for it in errors]
                 return
             time.sleep(0.4)

@@ -120,6 +120,17 @@ class Tally:
 
 
 @dataclass
+class Peak:
+    """A count that `warren queues` or its `explain` has reported by that time, and that is higher than the queue's earlier ones."""
+
+    queue: str
+    # One of ready, unacked and consumers.
+    column: str
+    count: int
+    time: float
+
+
+@dataclass
 class Ledger:
     """Threads only append to the lists, and change the records that they have added."""
 
@@ -130,6 +141,7 @@ class Ledger:
     sightings: list[Sighting] = field(default_factory=list)
     censuses: list[Census] = field(default_factory=list)
     tallies: list[Tally] = field(default_factory=list)
+    peaks: list[Peak] = field(default_factory=list)
     # From then on there are no publishes, and consumers stay and acknowledge everything.
     calm_from: float = NEVER
     # When the consumers have caught up, and leave.
@@ -139,7 +151,8 @@ class Ledger:
     def to_json_lines(self) -> str:
         """One line for each record, so that a search for a message's ID shows its history."""
         lines = [json.dumps({"calm_from": self.calm_from, "calm_until": self.calm_until, "end": self.end})]
-        for records in (self.operations, self.sessions, self.messages, self.deliveries, self.sightings, self.censuses, self.tallies):
+        for records in (self.operations, self.sessions, self.messages, self.deliveries, self.sightings, self.censuses, self.tallies,
+                        self.peaks):
             lines += [json.dumps({"record": type(it).__name__} | vars(it)) for it in records]
         return "\n".join(lines) + "\n"
 
@@ -148,7 +161,8 @@ class Ledger:
         first, *rows = map(json.loads, text.splitlines())
         ledger = cls(**first)
         lists = {Operation: ledger.operations, Session: ledger.sessions, Message: ledger.messages,
-                 Delivery: ledger.deliveries, Sighting: ledger.sightings, Census: ledger.censuses, Tally: ledger.tallies}
+                 Delivery: ledger.deliveries, Sighting: ledger.sightings, Census: ledger.censuses, Tally: ledger.tallies,
+                 Peak: ledger.peaks}
         kinds = {kind.__name__: kind for kind in lists}
         for row in rows:
             kind = kinds[row.pop("record")]

@@ -1,4 +1,4 @@
-"""The generator draws every key, argument, command and protocol that the product has, or this file says why not."""
+"""The generator draws every key, argument, exchange type, command and protocol of the product, or this file says why not."""
 
 import pathlib
 import re
@@ -22,6 +22,13 @@ EXCLUDED_KEYS = {
     **dict.fromkeys(["archive", "local-bytes", "definition.archive", "definition.local-bytes"], BUCKET),
     "prepared": NO_MODEL,
 }
+# The files that validate the arguments of queues and streams, or turn them into rules.
+ARGUMENT_SOURCES = ("membership/catalog/src/arguments.rs", "membership/catalog/src/rules.rs", "membership/catalog/src/streams.rs",
+                    "broker/node/src/rules.rs")
+EXCLUDED_ARGUMENTS = dict.fromkeys(["x-kafka-max.compaction.lag.ms", "x-kafka-min.cleanable.dirty.ratio", "x-kafka-min.insync.replicas",
+                                    "x-kafka-unclean.leader.election.enable"], "a setting of topics, which no plan creates through Kafka")
+EXCLUDED_EXCHANGE_TYPES = dict.fromkeys(["x-message-deduplication", "x-local-random", "x-jms-topic"],
+                                        "the oracle expects each message of a route in all of its queues")
 EXCLUDED_COMMANDS = {
     **dict.fromkeys(["federation", "site", "standby", "migrate"], SECOND_CLUSTER),
     **dict.fromkeys(["cluster", "init", "secret", "config", "doctor", "health", "bench", "drill", "completion", "manual", "user", "vhost",
@@ -76,13 +83,19 @@ class Coverage(unittest.TestCase):
         self.assert_covered(offered, {path for policy in policies for path in paths_in(policy)}, EXCLUDED_KEYS, ".")
 
     def test_every_queue_argument_is_drawn(self) -> None:
-        source = (manual.ROOT / "membership/catalog/src/arguments.rs").read_text()
-        validated = set(re.findall(r'(?m)^    "(x-[a-z-]+)",$', source))
-        self.assertIn("x-max-length", validated)
+        validated = {name for path in ARGUMENT_SOURCES for name in re.findall(r'"(x-[\w.-]+)"', (manual.ROOT / path).read_text())}
+        self.assertLessEqual({"x-max-length", "x-message-deduplication", "x-cleanup-policy"}, validated)
         documented = {f"x-{name}" for name, key in manual.keys().items()
                       if key.is_only_argument or any(it.winner for it in key.by_type.values())}
         drawn = {name for plan in PLANS for queue in plan.queues for name in queue.arguments}
-        self.assert_covered(validated | documented, drawn, {}, ".")
+        self.assert_covered(validated | documented, drawn, EXCLUDED_ARGUMENTS, ".")
+
+    def test_every_exchange_type_is_drawn(self) -> None:
+        source = (manual.ROOT / "membership/catalog/src/kinds.rs").read_text().partition("impl ExchangeKind {")[2].partition("\n}")[0]
+        offered = set(re.findall(r'Self::\w+ => "([\w-]+)"', source))
+        self.assertIn("direct", offered)
+        drawn = {it["type"] for plan in PLANS for route in plan.routes for it in topology.exchanges_of(route)}
+        self.assert_covered(offered, drawn, EXCLUDED_EXCHANGE_TYPES, ".")
 
     def test_every_command_is_used(self) -> None:
         self.assert_covered(set(manual.commands()), invoked_commands(), EXCLUDED_COMMANDS, " ")

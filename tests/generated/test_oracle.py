@@ -3,7 +3,7 @@
 import unittest
 from typing import Any
 
-from tests.generated.ledger import Census, Delivery, Ledger, Message, Operation, Session, Sighting, Tally
+from tests.generated.ledger import Census, Delivery, Ledger, Message, Operation, Peak, Session, Sighting, Tally
 from tests.generated.oracle import judge
 from tests.generated.oracle.rules import Rules
 from tests.generated.plan import Consumer, Plan, Publisher, Queue, Route, Shovel, Table
@@ -93,6 +93,20 @@ class Losses(OracleTest):
         for overhead, rules in ((0, ["lost"]), (1, []), (None, [])):
             self.expect(Story({"x-max-length-bytes": 200}).publish(1, 2, size=100, overhead=overhead).read_late(2), *rules)
 
+    def test_repeats_fill_only_a_limit_within_their_reach(self) -> None:
+        for limit, rules in ((2, []), (100_000, ["lost"])):
+            story = Story().publish(1).operate("kill", 2, 4, nodes=["node-2"])
+            story.plan.shovels.append(Shovel("q", "dead"))
+            story.plan.queue("dead").arguments["x-max-length"] = limit
+            self.expect(story, *rules)
+
+    def test_kafkas_transactions_fill_only_a_limit_within_their_reach(self) -> None:
+        for limit, aborted, rules in ((1000, 0, []), (10_000, 0, ["lost"]), (10_000, 10, []), (1 << 30, 10, ["lost"])):
+            story = Story({"x-max-length-bytes": limit}, type="stream").publish(1).publish(*[2] * aborted, outcome="aborted")
+            story.plan.publishers[0].protocol = "kafka"
+            story.plan.publishers[0].style = "transaction"
+            self.expect(story, *rules)
+
     def test_drop_head_keeps_what_a_consumer_has_room_for(self) -> None:
         story = Story({"x-max-length": 1}).publish(1, 2).deliver(2, "a", 3)
         for prefetch, rules in ((1, []), (2, ["lost"])):
@@ -141,6 +155,12 @@ class Losses(OracleTest):
         self.expect(Story().publish(1).operate("queues purge", 2, 3, queue="q"))
         self.expect(Story().publish(4).operate("queues purge", 2, 3, queue="q"), "lost")
 
+    def test_a_failed_purge_excuses_messages_until_the_recovery(self) -> None:
+        for sent, rules in ((9, []), (20, ["lost"])):
+            story = Story().publish(sent).operate("kill", 1, 10, nodes=["node-2"]).operate("queues purge", 2, 3, queue="q")
+            story.ledger.operations[-1].succeeded = False
+            self.expect(story, *rules)
+
     def test_a_move_destroys_no_message_in_its_target(self) -> None:
         story = Story().publish(1, 2).operate("queues redrive", 3, 4, queue="q", target="dead").deliver(2, "d", 5)
         story.plan.queue("dead").arguments["x-max-length"] = 1
@@ -166,6 +186,24 @@ class Losses(OracleTest):
             story.session("a", ended=ended)
             self.expect(story, *rules)
             self.expect(story.operate("freeze", 2, 4, nodes=["node-1"]), *rules)
+
+    def test_a_temporary_queue_can_end_with_its_dead_letters_only(self) -> None:
+        story = Story(DEAD_LETTERS, lifetime="exclusive").publish(1)
+        story.session("a")
+        self.expect(story, "lost")
+        self.expect(story.deliver(1, "a", 2, "reject"))
+
+    def test_a_temporary_queue_can_end_with_a_blocked_group(self) -> None:
+        story = Story(DEAD_LETTERS | {"x-message-groups": True}, lifetime="exclusive").publish(1, 2, group="g").deliver(1, "a", 3, "reject")
+        self.expect(story, "lost")
+        story.plan.queue("dead").arguments |= {"x-max-length": 1, "x-overflow": "reject-publish"}
+        self.expect(story)
+
+    def test_a_delivery_proves_that_a_message_has_reached_a_temporary_queue(self) -> None:
+        story = Story(lifetime="exclusive").publish(1, delay_ms=10)
+        story.session("a")
+        self.expect(story)
+        self.expect(story.deliver(1, "a", 2, "nack"), "lost")
 
     def test_a_selector_or_a_known_key_keeps_a_message_out(self) -> None:
         self.expect(Story({"x-selector": "colour = 'red'"}).publish(1, colour="blue"))
@@ -281,6 +319,24 @@ class Deliveries(OracleTest):
             story = Story().operate("queues pause", 1, 6, queue="q", effective_from=2, effective_until=5)
             self.expect(story.publish(3).deliver(1, "a", time), *rules)
 
+    def test_a_removed_message_is_not_delivered(self) -> None:
+        for action, messages in (("queues purge", None), ("queues delete-messages", ["p-1"])):
+            story = Story().publish(1).operate(action, 2, 3, queue="q", messages=messages).read_late(1)
+            self.expect(story, "removed")
+            story.ledger.operations[0].succeeded = False
+            self.expect(story)
+
+    def test_a_purge_spares_the_messages_that_may_not_have_been_ready(self) -> None:
+        def story(sent: float, **fields: Any) -> Story:
+            return Story().publish(sent, **fields).operate("queues purge", 2, 3, queue="q").read_late(1)
+
+        self.expect(story(2.5))
+        self.expect(story(1, outcome="unknown"))
+        self.expect(story(1, delay_ms=2500))
+        held = story(1)
+        held.session("a", ended=0.9, ending="dropped")
+        self.expect(held)
+
     def test_the_prefetch_is_a_limit(self) -> None:
         story = Story().publish(1, 2).deliver(1, "a", 3, holds=2).deliver(2, "a", 4)
         for prefetch, rules in ((2, []), (1, ["prefetch"])):
@@ -384,6 +440,20 @@ class Counts(OracleTest):
     def test_the_ready_messages_are_those_that_remain(self) -> None:
         for ready, rules in ((0, ["count"]), (1, []), (2, ["count"])):
             self.expect(Story().publish(1).deliver(1, "final-q", 2).count(ready, acknowledged=1), *rules)
+
+    def test_no_count_exceeds_what_can_have_entered(self) -> None:
+        for column, count, rules in (("ready", 1, []), ("ready", 2, ["count"]), ("unacked", 2, ["count"]),
+                                     ("consumers", 2, []), ("consumers", 777, ["count"])):
+            story = Story().publish(1, 5).deliver(1, "a", 2).deliver(2, "a", 6)
+            story.ledger.peaks.append(Peak("q", column, count, 4))
+            self.expect(story, *rules)
+
+    def test_repeats_explain_only_so_many_exits(self) -> None:
+        for count, rules in ((2, []), (777, ["exit count"])):
+            story = Story().publish(1).operate("kill", 2, 4, nodes=["node-2"]).deliver(1, "d", 5)
+            story.plan.shovels.append(Shovel("q", "dead"))
+            story.ledger.censuses.append(Census("dead", 0, {"acknowledged": count}))
+            self.expect(story, *rules)
 
     def test_only_a_new_message_displaces_one_from_a_stream(self) -> None:
         for messages, rules in ((4, ["retention"]), (5, [])):

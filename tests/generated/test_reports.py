@@ -51,6 +51,10 @@ class ClusterReports(unittest.TestCase):
         self.reports.plain_exit = 1
         self.expect("status exits with 1")
 
+    def test_the_list_of_queues_succeeds(self) -> None:
+        self.reports.queues_exit = 1
+        self.expect("queues exits with 1")
+
     def test_nothing_is_healthy_without_a_majority(self) -> None:
         self.lose("b", "c")
         self.expect("/health of a", "/health/primary", "q is running")
@@ -100,7 +104,7 @@ class ClusterReports(unittest.TestCase):
 class Explanations(unittest.TestCase):
     def errors(self, cause: str | None, age: float = 0, arguments: dict | None = None, **backlog: Any) -> list[str]:
         known = reports.Backlog([Rules.of(Queue("q", arguments=arguments or {}), {})], **backlog)
-        explanation = {"cause": cause, "explanation": "", "ready": 1, "backlog": {"oldest_message_age": age}}
+        explanation = {"cause": cause, "explanation": "A sentence.", "ready": 1, "backlog": {"oldest_message_age": age}}
         return list(reports.explanation_errors(known, explanation))
 
     def test_a_cause_must_exist(self) -> None:
@@ -109,6 +113,9 @@ class Explanations(unittest.TestCase):
         self.assertFalse(self.errors("paused", is_paused=True))
         self.assertFalse(self.errors("stuck-consumer", has_had_consumers=True))
         self.assertFalse(self.errors("blocked-group", arguments={"x-message-groups": True}))
+
+    def test_an_explanation_is_required(self) -> None:
+        self.assertTrue(list(reports.explanation_errors(reports.Backlog([]), {})))
 
     def test_a_certain_cause_must_be_named(self) -> None:
         self.assertTrue(self.errors(None, is_paused=True))

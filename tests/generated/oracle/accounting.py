@@ -70,10 +70,6 @@ def refusals(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("lost", f"{message.id} was refused by {queues[0]}, but not dead-lettered")
 
 
-def may_refuse(history: History, queue: str) -> bool:
-    return history.plan.queue(queue).is_temporary or any(it.rejects for it in history.rules(queue))
-
-
 def may_end_consumer(history: History, session: Session, broke: float) -> bool:
     consumer = history.consumer(session.id)
     # A get fails without a lease, and MQTT, Kafka and the stream protocol report that by closing.
@@ -81,7 +77,7 @@ def may_end_consumer(history: History, session: Session, broke: float) -> bool:
     has_fault = history.has_outage if survives_freezes else history.has_fault
     if has_fault(session.opened, broke, session.node):
         return True
-    if consumer.forwards_to and (may_refuse(history, consumer.forwards_to) or history.has_fault(session.opened, broke)):
+    if consumer.forwards_to and (history.may_refuse(consumer.forwards_to) or history.has_fault(session.opened, broke)):
         return True
     return history.may_time_out(session, session.ended)
 
@@ -92,7 +88,7 @@ def may_end_publisher(history: History, session: Session, broke: float) -> bool:
         return True
     # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
     has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
-    return not has_nacks and any(may_refuse(history, queue) for queue in publisher.route.queues)
+    return not has_nacks and any(history.may_refuse(queue) for queue in publisher.route.queues)
 
 
 def unanswered(journeys: Journeys) -> Iterator[Violation]:

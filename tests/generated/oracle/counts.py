@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tests.generated.ledger import NEVER, Census, Tally
+from tests.generated.ledger import NEVER, Census, Peak, Tally
 from tests.generated.oracle.history import Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.stays import Exit, Stay
@@ -27,7 +27,7 @@ def can_shrink(journeys: Journeys, queue: Queue) -> bool:
         return True
     if queue.type == "stream":
         # The count of a stream includes compacted records and those of transactions that no reader gets.
-        return any(it.get("cleanup-policy") for it in versions) or journeys.crowds[queue.name].has_extras
+        return any(it.get("cleanup-policy") for it in versions) or journeys.crowds[queue.name].max_extras > 0
     return queue.name in history.shovels or any(it.message.ttl_ms is not None for it in journeys.stays[queue.name].values())
 
 
@@ -50,6 +50,33 @@ def ready_counts(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("length limit", f"{queue.name} had {census.ready} ready messages")
 
 
+def max_count(journeys: Journeys, peak: Peak) -> float:
+    """Statistics can be stale, so a count is bounded by all that has entered the queue, whatever has left it."""
+    history = journeys.history
+    queue = history.plan.queue(peak.queue)
+    # Neither a shovel nor the subscription that creates an MQTT queue has a session.
+    consumers = 1 + len(history.readers[queue.name]) + sum(it.queue == queue.name for it in history.plan.consumers)
+    # After a failover, a consumer may be counted beside its predecessor.
+    consumers *= 1 + len(history.ledger.operations)
+    if peak.column == "consumers":
+        return consumers * max(it.keys.get("partitions", 1) for it in history.rules(queue.name))
+    entered = journeys.crowds[queue.name].max_entered(peak.time)
+    if queue.type != "stream":
+        return entered
+    # A stream counts offsets, and an unclean leader skips some (REPLICATION.md §6.3).
+    if history.may_lose(queue.name, 0):
+        return NEVER
+    return entered * consumers if peak.column == "unacked" else entered
+
+
+def reported_counts(journeys: Journeys) -> Iterator[Violation]:
+    """No report has more messages than can have entered the queue, or more consumers than can have subscribed."""
+    ledger = journeys.history.ledger
+    for peak in [*ledger.peaks, *(Peak(it.queue, "ready", it.ready, ledger.end) for it in ledger.censuses)]:
+        if peak.count > (most := max_count(journeys, peak)):
+            yield Violation("count", f"{peak.queue} reported {peak.column} = {peak.count}, but at most {most} were possible")
+
+
 def idle_streams(journeys: Journeys) -> Iterator[Violation]:
     """A stream at its size limit removes messages only for new ones."""
     history = journeys.history
@@ -70,7 +97,8 @@ def is_certainly_stored(journeys: Journeys, queue: Queue, stay: Stay) -> bool:
 
 def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator[Violation]:
     stays = list(journeys.stays[queue.name].values())
-    has_copies = journeys.crowds[queue.name].has_extras or any(exit.repeats and exit.is_copy for it in stays for exit in it.exits)
+    extras = journeys.crowds[queue.name].max_extras
+    extras += sum(it.max_copies * journeys.max_repeats(queue, it, exit) for it in stays for exit in it.exits if exit.repeats and exit.is_copy)
     # A resent publish or dead letter is counted, but is no message of its own.
     removed = {reason: count for reason, count in census.removed.items() if reason != "repeated"}
     has_temporary_target = any(journeys.history.plan.queue(target).is_temporary
@@ -78,7 +106,7 @@ def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator
     for reason, count in removed.items():
         counted = "moved" if reason == "unroutable" and has_temporary_target else reason
         permitted = sum(any(counted_as(it) == counted for it in stay.exits) for stay in stays)
-        if count > permitted and not (has_copies and permitted):
+        if count > (permitted + extras if permitted else 0):
             yield Violation("exit count", f"{queue.name} counts {count} as {reason}, which is permitted for {permitted}")
     if queue.type == "stream":
         return
@@ -89,8 +117,8 @@ def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator
         if count < required:
             yield Violation("exit count", f"{queue.name} counts {count} as {reason}, but {required} had no other exit")
     total = sum(removed.values())
-    if total < len(stored) or (total > len(stays) and not has_copies):
-        yield Violation("exit count", f"{queue.name} counts {removed}, but had between {len(stored)} and {len(stays)} messages")
+    if total < len(stored) or total > len(stays) + extras:
+        yield Violation("exit count", f"{queue.name} counts {removed}, but had between {len(stored)} and {len(stays) + extras} messages")
 
 
 def exit_counts(journeys: Journeys) -> Iterator[Violation]:
@@ -101,4 +129,4 @@ def exit_counts(journeys: Journeys) -> Iterator[Violation]:
             yield from exit_counts_of(journeys, history.plan.queue(census.queue), census)
 
 
-CHECKS = (ready_counts, idle_streams, exit_counts)
+CHECKS = (ready_counts, reported_counts, idle_streams, exit_counts)

@@ -4,9 +4,10 @@ import collections
 import itertools
 from collections.abc import Iterator
 
-from tests.generated.ledger import NEVER, Delivery
+from tests.generated.ledger import NEVER, Delivery, Operation
 from tests.generated.oracle.history import REMOVING, History, Violation
 from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
+from tests.generated.oracle.stays import Stay
 from tests.generated.plan import Queue
 
 # An `x-cache-ttl` of at least this length outlasts a run.
@@ -129,6 +130,31 @@ def pauses(journeys: Journeys) -> Iterator[Violation]:
                     yield Violation("paused", f"{queue} delivered {name} to {deliveries[0].session} during a pause")
 
 
+def was_removed(history: History, stay: Stay, command: Operation) -> bool:
+    """Whether a successful command has certainly removed the only copy of a message, and no consumer can have held it."""
+    message = stay.message
+    if command.action == "queues purge":
+        # A message may be waiting for the target of an earlier move.
+        is_affected = stay.arrived_by < command.start and not message.is_resent and all(it.way != "move" for it in stay.exits)
+    else:
+        is_affected = message.id in (command.messages or [])
+    # The broker may send a message to a consumer that has just left, and take it back after the command.
+    return is_affected and all(it.opened > command.end or history.horizon(it.ended) < message.sent for it in history.readers[command.queue])
+
+
+def removals(journeys: Journeys) -> Iterator[Violation]:
+    """A queue does not deliver the ready messages that an operator has purged, deleted or moved."""
+    history = journeys.history
+    for queue, deliveries in single_copies(journeys):
+        # The ledger has no sessions of a shovel, or of the subscription that creates an MQTT queue.
+        if queue.name in history.shovels or queue.topic:
+            continue
+        stay = journeys.stays[queue.name][deliveries[0].message]
+        for command in history.operations(queue.name, "queues purge", "queues delete-messages", "queues move"):
+            if command.succeeded and deliveries[-1].time > command.end and was_removed(history, stay, command):
+                yield Violation("removed", f"{queue.name} delivered {stay.message.id} to {deliveries[-1].session} after `{command.action}`")
+
+
 def prefetches(journeys: Journeys) -> Iterator[Violation]:
     """A consumer holds no more than its prefetch or credit, also after a failover. Partitions may exceed it."""
     history = journeys.history
@@ -140,9 +166,9 @@ def prefetches(journeys: Journeys) -> Iterator[Violation]:
         if any(it.is_partitioned for it in history.rules(consumer.queue)) or history.may_lose(consumer.queue, session.opened):
             continue
         # A message that an operator removes no longer uses the prefetch of the consumer that holds it.
-        removals = history.operations(consumer.queue, "queues move", "queues redrive", "queues delete-messages")
+        commands = history.operations(consumer.queue, "queues move", "queues redrive", "queues delete-messages")
         counted = [it for it in deliveries
-                   if not any(each.start <= it.settled and (each.messages is None or it.message in each.messages) for each in removals)]
+                   if not any(each.start <= it.settled and (each.messages is None or it.message in each.messages) for each in commands)]
         changes = sorted([(it.time, 1) for it in counted] + [(it.settled, -1) for it in counted])
         held = max(itertools.accumulate(change for _, change in changes), default=0)
         if held > consumer.prefetch and not history.has_fault(session.opened, session.ended, session.node):
@@ -165,4 +191,4 @@ def single_active_consumers(journeys: Journeys) -> Iterator[Violation]:
                 yield Violation("single active", f"{queue.name} delivered {intruding[0].message} to {other.id} beside {active.id}")
 
 
-CHECKS = (duplicates, declines, duplicate_keys, retries, expiries, pauses, prefetches, single_active_consumers)
+CHECKS = (duplicates, declines, duplicate_keys, retries, expiries, pauses, removals, prefetches, single_active_consumers)

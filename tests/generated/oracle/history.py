@@ -97,6 +97,10 @@ class History:
         is_lossy = any(it.allows_unclean_takeover or (is_transient and it.has_mode) for it in self.rules(queue))
         return is_lossy and self.has_fault(since)
 
+    def may_refuse(self, queue: str) -> bool:
+        """Whether the queue can be full or missing."""
+        return self.plan.queue(queue).is_temporary or any(it.rejects for it in self.rules(queue))
+
     def may_time_out(self, session: Session, time: float) -> bool:
         """Whether a consumer timeout may have ended the session by then. A client reads the notice after its waiting deliveries."""
         return any(session.opened + it.consumer_timeout <= time for it in self.rules(self.consumer(session.id).queue, session.opened))

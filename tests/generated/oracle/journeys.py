@@ -3,7 +3,9 @@
 import bisect
 import collections
 import itertools
+import math
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from tests.generated.ledger import NEVER, Message
 from tests.generated.oracle.history import REMOVING, History
@@ -16,6 +18,14 @@ from tests.generated.plan import Queue, final_reader
 METADATA_BYTES = 600
 # The cluster's time and the test's differ slightly.
 CLOCK_SLACK = 0.05
+# A Kafka transaction has at least one record, and adds one marker. The second is a margin for the notes of its begin and abort.
+MARKERS_PER_RECORD = 2
+# One operation can interrupt a transfer several times, for example when a node fails and when its queues return to it.
+REPEATS_PER_OPERATION = 3
+# An upper bound of the rate at which a shovel publishes a rejected message again.
+RETRIES_PER_SECOND = 100
+# The ledger of an interrupted run has no end.
+MAX_RUN_SECONDS = 3600
 
 
 def counted_bytes(queue: Queue, message: Message) -> int:
@@ -23,29 +33,58 @@ def counted_bytes(queue: Queue, message: Message) -> int:
     return message.size + (METADATA_BYTES if queue.type == "stream" or message.overhead is None else message.overhead)
 
 
+class Load(NamedTuple):
+    """Upper bounds of the records that one message adds to a queue."""
+
+    sent: float
+    arrived_by: float
+    records: int
+    bytes: int
+
+
+def load_of(queue: Queue, stay: Stay) -> Load:
+    # A further copy can arrive at any time.
+    arrived_by = NEVER if stay.repeats else stay.arrived_by
+    return Load(stay.message.sent, arrived_by, stay.max_copies, stay.max_copies * counted_bytes(queue, stay.message))
+
+
+def hidden_load_of(queue: Queue, message: Message) -> Load:
+    """The markers for a record of a Kafka transaction, and the record itself if it was aborted."""
+    aborted = int(message.outcome == "aborted")
+    size = MARKERS_PER_RECORD * METADATA_BYTES + aborted * counted_bytes(queue, message)
+    return Load(message.sent, NEVER, MARKERS_PER_RECORD + aborted, size)
+
+
 class Crowd:
     """The other messages of a queue, which may push one out or replace it."""
 
-    def __init__(self, queue: Queue, stays: list[Stay], has_markers: bool) -> None:
+    def __init__(self, queue: Queue, stays: list[Stay], transacted: list[Message]) -> None:
+        """`transacted` has the records that Kafka's transactions have sent to the queue."""
         stays = sorted(stays, key=lambda it: it.arrived_by)
-        self.arrivals = [it.arrived_by for it in stays]
-        self.bytes_before = [0, *itertools.accumulate(counted_bytes(queue, it.message) for it in stays)]
+        loads = [load_of(queue, it) for it in stays] + [hidden_load_of(queue, it) for it in transacted]
+        self.loads = sorted(loads, key=lambda it: it.arrived_by)
+        self.records_before = [0, *itertools.accumulate(it.records for it in self.loads)]
+        self.bytes_before = [0, *itertools.accumulate(it.bytes for it in self.loads)]
         has_priorities = queue.type == "quorum" and any(it.message.priority is not None for it in stays)
         self.is_ranked = has_priorities or "x-max-priority" in queue.arguments
-        # The ledger has no count of a message's copies, or of the markers and aborted records of Kafka's transactions.
-        self.has_extras = has_markers or any(it.repeats for it in stays)
+        # The ledger has no exact count of further copies, or of the markers of Kafka's transactions.
+        self.max_extras = self.records_before[-1] - len(stays)
         # A move never pushes a message out.
-        self.pushes = any(it.ways != {"move"} for it in stays)
+        self.pushes = bool(transacted) or any(it.ways != {"move"} for it in stays)
         self.by_key: dict[str | None, list[Stay]] = collections.defaultdict(list)
         for stay in stays:
             self.by_key[stay.message.key].append(stay)
 
     def may_exceed(self, rules: Rules, since: float) -> bool:
         """Whether the messages that may have arrived since that time exceed a length limit."""
-        first = 0 if self.is_ranked else bisect.bisect_left(self.arrivals, since)
-        too_many = len(self.arrivals) - first > rules.keys.get("max-length", NEVER)
+        first = 0 if self.is_ranked else bisect.bisect_left(self.loads, since, key=lambda it: it.arrived_by)
+        too_many = self.records_before[-1] - self.records_before[first] > rules.keys.get("max-length", NEVER)
         too_large = self.bytes_before[-1] - self.bytes_before[first] > rules.keys.get("max-length-bytes", NEVER)
-        return too_many or too_large or self.has_extras
+        return too_many or too_large
+
+    def max_entered(self, time: float) -> int:
+        """An upper bound of the records that have entered the queue by that time."""
+        return sum(it.records for it in self.loads if it.sent <= time)
 
     def has_successor(self, message: Message) -> bool:
         """Whether another message with the same key may be newer."""
@@ -63,19 +102,21 @@ class Journeys:
         # Each new binding of these queues gets the recent history again.
         self.replayed = {name for route in history.plan.routes if route.kind == "x-recent-history"
                          for name in route.queues if history.plan.queue(name).is_temporary}
+        self.session_counts = collections.Counter(it.client for it in history.sessions.values())
         for message in history.messages.values():
             if message.outcome != "aborted":
                 for queue in history.publishers[message.publisher].route.queues:
-                    self.arrive(queue, message, "delay" if message.delay_ms else "publish", repeats=False)
+                    self.arrive(queue, message, "delay" if message.delay_ms else "publish", repeats=False, copies=1)
         for queue in history.plan.queues:
-            has_markers = any(it.protocol == "kafka" and it.style == "transaction" and queue.name in it.route.queues
-                              for it in history.plan.publishers)
-            self.crowds[queue.name] = Crowd(queue, list(self.stays[queue.name].values()), has_markers)
+            producers = {it.name for it in history.plan.publishers
+                         if it.protocol == "kafka" and it.style == "transaction" and queue.name in it.route.queues}
+            transacted = [it for it in history.messages.values() if it.publisher in producers]
+            self.crowds[queue.name] = Crowd(queue, list(self.stays[queue.name].values()), transacted)
             self.passages[queue.name] = Passage(history, queue, list(self.stays[queue.name].values()))
             for stay in self.stays[queue.name].values():
                 self.leave(queue, stay)
 
-    def arrive(self, queue: str, message: Message, way: str, repeats: bool) -> None:
+    def arrive(self, queue: str, message: Message, way: str, repeats: bool, copies: int) -> None:
         stay = self.stays[queue].setdefault(message.id, Stay(message, set()))
         stay.ways.add(way)
         # A queue that was declared again, or has lost its log, does not recognize a numbered publish.
@@ -83,22 +124,53 @@ class Journeys:
         # A repeat across a raise of the number of partitions can reach another partition.
         is_raised = len({it.get("partitions") for it in self.history.rules(queue, message.sent)}) > 1
         forgets |= is_raised and (message.is_resent or self.history.has_fault(message.sent))
-        stay.repeats |= repeats or queue in self.replayed or (forgets and (message.is_resent or way != "publish"))
+        arrives_again = queue in self.replayed or (forgets and (message.is_resent or way != "publish"))
+        stay.repeats |= repeats or arrives_again
+        stay.offered += copies * (1 + self.max_arrivals_again(queue, message)) if arrives_again else copies
+
+    def max_arrivals_again(self, queue: str, message: Message) -> int:
+        """Each further arrival needs a fault, a new declaration, or a new session of the publisher."""
+        history = self.history
+        # A message can arrive twice while its binding is created.
+        declarations = 2 * len(history.readers[queue]) if history.plan.queue(queue).is_temporary else 0
+        resends = self.session_counts[message.publisher] if message.is_resent else 0
+        return 1 + declarations + resends + REPEATS_PER_OPERATION * len(history.faults)
+
+    def max_repeats(self, queue: Queue, stay: Stay, exit: Exit) -> int:
+        """An upper bound of the times that one copy takes a repeating exit again."""
+        history = self.history
+        message = stay.message
+        seconds = min(history.ledger.end - message.sent, MAX_RUN_SECONDS)
+        repeats = 1 + REPEATS_PER_OPERATION * len(history.ledger.operations) + len(history.by_queue[queue.name].get(message.id, []))
+        if exit.way == "shovel":
+            repeats += math.ceil(seconds / min(it.consumer_timeout for it in history.rules(queue.name)))
+        elif exit.is_copy:
+            # `reject-publish-dlx` makes a dead letter of each attempt.
+            repeats += self.session_counts[message.publisher] + math.ceil(seconds * RETRIES_PER_SECOND) * ("shovel" in stay.ways)
+        return repeats
 
     def leave(self, queue: Queue, stay: Stay) -> None:
         may_lose = self.history.may_lose(queue.name, stay.message.sent)
         stay.exits = list(self.stream_exits(queue, stay) if queue.type == "stream" else self.queue_exits(queue, stay))
+        if queue.is_temporary and self.may_be_deleted(queue, stay):
+            stay.exits.append(Exit("deleted"))
         if may_lose:
             stay.exits.append(Exit("unclean takeover"))
         colour = self.history.rules(queue.name)[0].colour
         if colour not in (None, stay.message.colour) and stay.ways != {"move"}:
             stay.exits.append(Exit("not selected"))
         onward = [it for it in stay.exits if it.targets]
+        # One copy takes only one of the exits of a kind, whichever rules applied.
+        arrivals: dict[tuple[str, str, bool], tuple[bool, int]] = {}
         for exit in onward:
             # A move does not hide its messages, so they can also leave in another way.
             forks = exit.way == "move" and len(onward) > 1
+            takes = 1 + self.max_repeats(queue, stay, exit) if exit.repeats or may_lose else 1
             for target in exit.targets:
-                self.arrive(target, stay.message, exit.way, stay.repeats or exit.repeats or forks or may_lose)
+                repeats, most = arrivals.get((target, exit.way, exit.is_copy), (False, 1))
+                arrivals[target, exit.way, exit.is_copy] = (repeats or exit.repeats or forks, max(most, takes))
+        for (target, way, _), (repeats, takes) in arrivals.items():
+            self.arrive(target, stay.message, way, repeats or stay.repeats or may_lose, stay.max_copies * takes)
 
     def shovel_repeats(self, source: str, since: float) -> bool:
         """A shovel delivers at least once after a failure, a move to another node, or its deletion."""
@@ -146,8 +218,6 @@ class Journeys:
             repeats = len(forwards) > 1 or not history.is_certain(forwards[0])
             target = history.consumer(forwards[0].session).forwards_to
             yield Exit("acknowledged" if "forward" in verdicts else "copied", [target], "shovel", repeats, is_copy="forward" not in verdicts)
-        if queue.is_temporary and self.may_be_deleted(queue, stay):
-            yield Exit("deleted")
         for rules in versions:
             targets = history.dead_letter_targets(rules)
             if "reject" in verdicts:
@@ -175,7 +245,9 @@ class Journeys:
             is_shared_key = message.key and (len(crowd.by_key[message.key]) > 1 or stay.repeats)
             if rules.get("message-deduplication") and is_shared_key and stay.ways & {"publish", "delay", "shovel"}:
                 yield Exit("duplicate")
-        if any(it.end >= message.sent or not it.succeeded for it in history.operations(queue.name, "queues purge")):
+        # A purge that has failed can take effect until the cluster has recovered.
+        purges = history.operations(queue.name, "queues purge")
+        if any((it.end if it.succeeded else history.horizon(it.end)) >= message.sent for it in purges):
             yield Exit("purged")
         if queue.name in history.shovels:
             yield Exit("acknowledged", [history.shovels[queue.name]], "shovel", self.shovel_repeats(queue.name, message.sent))
@@ -222,12 +294,23 @@ class Journeys:
         return False
 
     def may_be_deleted(self, queue: Queue, stay: Stay) -> bool:
-        """A temporary queue keeps a message only if one consumer stays from before its publish until the queue is empty.
+        """A temporary queue keeps a message only if one consumer stays from before its arrival until the queue is empty.
 
         A fault is no excuse, because a node closes its connections if it has lost their queues.
         """
         history = self.history
+        message = stay.message
         # The deletion does not wait for deferred dead letters.
-        if not stay.is_direct or any(map(history.dead_letter_targets, history.rules(queue.name))):
+        if any(it.targets and not it.is_copy for it in stay.exits):
             return True
-        return not any(it.attached < stay.message.sent and history.has_stayed(it) for it in history.readers[queue.name])
+        # A deferred dead letter blocks its group.
+        versions = history.rules(queue.name)
+        targets = {target for rules in versions for target in history.dead_letter_targets(rules)}
+        if message.group and any(it.has_groups for it in versions) and any(map(history.may_refuse, targets)):
+            return True
+        staying = [it for it in history.readers[queue.name] if history.has_stayed(it)]
+        if stay.is_direct and any(it.attached < message.sent for it in staying):
+            return False
+        # A dead letter or a delayed message can arrive after the consumer has left, so only a delivery proves the contrary.
+        deliveries = history.by_queue[queue.name].get(message.id, [])
+        return not any(it.time < history.ledger.calm_from and history.sessions[it.session] in staying for it in deliveries)

@@ -53,6 +53,7 @@ class Reports:
     queues: list[Table]
     # The HTTP status by node and path.
     health: dict[str, dict[str, int]]
+    queues_exit: int = 0
 
 
 def alarms_of(status: Table) -> dict[str, set[str]]:
@@ -109,6 +110,8 @@ def exit_errors(truth: Truth, reports: Reports) -> Iterator[str]:
         yield f"status --strict exits with {reports.strict_exit}: {reports.status.get('problems')}"
     if reports.plain_exit not in {0} | unavailable:
         yield f"status exits with {reports.plain_exit}"
+    if reports.queues_exit not in {0} | unavailable:
+        yield f"queues exits with {reports.queues_exit}"
 
 
 def queue_errors(truth: Truth, reports: Reports) -> Iterator[str]:
@@ -147,6 +150,9 @@ class Backlog:
 
 def explanation_errors(backlog: Backlog, explanation: Table) -> Iterator[str]:
     """`warren queues explain` names a cause that exists, and finds the two that the run can be sure of."""
+    if not explanation.get("explanation"):
+        yield f"explain gives no explanation: {explanation}"
+        return
     cause = explanation["cause"]
     needs = {
         "paused": backlog.is_paused,

@@ -28,7 +28,13 @@ class Stay:
     ways: set[str]
     # The manual permits several copies.
     repeats: bool = False
+    # An upper bound of the copies that all its ways can bring. It applies only if the message repeats.
+    offered: int = 0
     exits: list[Exit] = field(default_factory=list)
+
+    @property
+    def max_copies(self) -> int:
+        return self.offered if self.repeats else 1
 
     @property
     def is_direct(self) -> bool:
