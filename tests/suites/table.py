@@ -115,7 +115,7 @@ FURTHER_TESTS = [
         python(f"queues/streams.py {MESSAGES}"),
         pytest("queues/test_partitions.py"),
         pytest("queues/test_backlogs.py", "queues/test_moves.py", "queues/test_policy_matching.py", "queues/test_semantics.py"),
-        pytest("queues/test_explain.py"),
+        pytest("queues/test_explain.py", "queues/test_no_ack.py"),
         python("queues/scheduled.py"),
         pytest("security/test_http.py", "security/test_cluster_secret.py"),
         pytest("resources/panics.py::Supervision"),

@@ -259,7 +259,7 @@ impl RequestChannel {
                 channel.send_confirms(context, results);
             }
             // There is no socket, so a browser's deliveries count as written immediately.
-            context.written.end_turn(0);
+            context.written.end_turn(0..0);
             context.written.report(0, &mut context.batch);
             context.flush();
             if !channel.is_waiting() && !results.is_browsing && context.unconfirmed.messages == 0 {

@@ -155,7 +155,12 @@ impl Channel {
             counters.redelivered += u64::from(redelivered);
         });
         if is_in_window {
-            ctx.written.add(queue, ctx.consumer_key(self.number, number));
+            let key = ctx.consumer_key(self.number, number);
+            if no_ack && let Some(end) = sink.buffered_bytes() {
+                ctx.written.add_single(queue, key, end);
+            } else {
+                ctx.written.add(queue, key);
+            }
         }
         if let Some(shares) = &mut self.shares {
             shares.delivered(number, self.unacked.of_consumer(number));

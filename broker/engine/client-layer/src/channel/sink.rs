@@ -44,6 +44,12 @@ pub trait Sink {
     /// Delivers a message to a consumer.
     fn deliver(&mut self, delivery: Delivery<'_>);
 
+    /// The length of the protocol's output buffer. A protocol with no-ack consumers returns it, so that each of their
+    /// messages is settled as soon as its own bytes are written.
+    fn buffered_bytes(&self) -> Option<usize> {
+        None
+    }
+
     /// Confirms publishes, if [`Channel::enable_confirms`](super::Channel::enable_confirms) was called.
     fn confirm(&mut self, confirm: Confirm);
 

@@ -290,7 +290,7 @@ impl Connection {
 
     /// Reopens the delivery windows after a turn whose deliveries produced no output. The output must be empty.
     pub fn skip_deliveries(&mut self) {
-        self.context.written.end_turn(self.sent);
+        self.context.written.end_turn(self.sent..self.sent);
         self.on_written(0);
     }
 
@@ -302,7 +302,7 @@ impl Connection {
     /// Ends a turn, after which `pending` bytes of output wait to be written.
     pub(crate) fn end_turn(&mut self, pending: usize) {
         self.pending = pending;
-        self.context.written.end_turn(self.sent + pending as u64);
+        self.context.written.end_turn(self.sent + self.spooled as u64..self.sent + pending as u64);
         self.context.flush();
     }
 

@@ -2,6 +2,7 @@
 //! bounds the memory of a client that stops reading.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use warren_broker::shard::batch::Batch;
 use warren_queue_messages::ConsumerKey;
@@ -12,7 +13,9 @@ use warren_types::QueueId;
 pub(crate) struct WrittenDeliveries {
     /// The deliveries of the current turn. A turn has few consumers, so a linear search suffices.
     turn: Vec<Deliveries>,
-    /// The deliveries of earlier turns, each with the position in the output stream at which the turn ends.
+    /// The current turn's deliveries that are tracked one by one, each with its end in the protocol's buffer.
+    single: Vec<(usize, Deliveries)>,
+    /// The deliveries of earlier turns, each with the position in the output stream at which they have ended.
     unwritten: VecDeque<(u64, Deliveries)>,
 }
 
@@ -35,10 +38,21 @@ impl WrittenDeliveries {
         }
     }
 
-    /// Ends a turn whose output ends at this position in the stream.
-    pub(crate) fn end_turn(&mut self, end: u64) {
+    /// Records a no-ack delivery that ends at byte `end` of the protocol's buffer. It must be reported without waiting for
+    /// the rest of its turn: the client may read it and close the channel, which would requeue it.
+    #[inline]
+    pub(crate) fn add_single(&mut self, queue: QueueId, consumer: ConsumerKey, end: usize) {
+        self.single.push((end, Deliveries { queue, consumer, count: 1 }));
+    }
+
+    /// Ends a turn, after which the protocol's buffer holds this range of the output stream.
+    pub(crate) fn end_turn(&mut self, buffer: Range<u64>) {
+        if !self.single.is_empty() {
+            let position = |end: usize| buffer.end.min(buffer.start + end as u64);
+            self.unwritten.extend(self.single.drain(..).map(|(end, delivery)| (position(end), delivery)));
+        }
         if !self.turn.is_empty() {
-            self.unwritten.extend(self.turn.drain(..).map(|deliveries| (end, deliveries)));
+            self.unwritten.extend(self.turn.drain(..).map(|deliveries| (buffer.end, deliveries)));
         }
     }
 
@@ -51,6 +65,7 @@ impl WrittenDeliveries {
 
     pub(crate) fn shrink(&mut self) {
         self.turn.shrink_to_fit();
+        self.single.shrink_to_fit();
         self.unwritten.shrink_to_fit();
     }
 }
@@ -71,7 +86,7 @@ mod tests {
         for number in [1, 2, 1] {
             written.add(queue, key(number));
         }
-        written.end_turn(24);
+        written.end_turn(0..24);
         written.report(20, &mut batch);
         assert!(batch.is_empty());
         written.report(24, &mut batch);
@@ -88,7 +103,7 @@ mod tests {
         let mut written = WrittenDeliveries::default();
         let mut batch = Batch::default();
         [0, 3, 3].into_iter().for_each(|partition| written.add(QueueId(7).with_partition(partition), key));
-        written.end_turn(1);
+        written.end_turn(0..1);
         written.report(1, &mut batch);
         let reports = batch.take();
         let [(first, Local::Written(_, 1)), (second, Local::Written(_, 2))] = &reports[..] else {

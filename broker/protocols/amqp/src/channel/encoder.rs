@@ -95,6 +95,11 @@ impl Sink for Encoder<'_> {
     }
 
     #[inline]
+    fn buffered_bytes(&self) -> Option<usize> {
+        Some(self.out.frames.len())
+    }
+
+    #[inline]
     fn deliver(&mut self, delivery: Delivery<'_>) {
         let Delivery { consumer_tag, tag: delivery_tag, redelivered, message, .. } = delivery;
         let (exchange, routing_key, properties, body) = &parts(message);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Buf;
 use warren_client_layer::channel::{Confirm, Delivery, Reply, Sink};
 use warren_fields::ShortStr;
 use warren_message::Message;
@@ -59,6 +60,11 @@ impl Sink for Encoder<'_> {
     #[inline]
     fn is_ready(&self) -> bool {
         !self.state.holds_deliveries()
+    }
+
+    #[inline]
+    fn buffered_bytes(&self) -> Option<usize> {
+        Some(self.out.remaining())
     }
 
     #[inline]
