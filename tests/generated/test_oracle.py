@@ -215,6 +215,7 @@ class Losses(OracleTest):
         compacted = {"x-cleanup-policy": "compact"}
         self.expect(Story(compacted, type="stream").publish(1, 2, key="k").deliver(2, "final-q", 3))
         self.expect(Story(compacted, type="stream").publish(1, 2, key="k").deliver(1, "final-q", 3), "lost")
+        self.expect(Story(compacted, type="stream").publish(1, 2).deliver(2, "final-q", 3), "lost")
 
 
 class Publishes(OracleTest):
@@ -285,6 +286,12 @@ class Deliveries(OracleTest):
         story.plan.shovels.append(Shovel("q", "dead"))
         self.expect(story, "duplicate", "unmarked")
         self.expect(story.operate("kill", 2, 4, nodes=["node-2"]))
+
+    def test_a_failed_shovel_may_have_copied_a_message_that_is_redelivered(self) -> None:
+        for has_fault, redelivered, rules in ((True, True, []), (True, False, ["stray"]), (False, True, ["stray"])):
+            story = Story().publish(1).deliver(1, "d", 2).deliver(1, "a", 5, redelivered=redelivered)
+            story.plan.shovels.append(Shovel("q", "dead"))
+            self.expect(story.operate("kill", 2, 4, nodes=["node-2"]) if has_fault else story, *rules)
 
     def test_a_remembered_key_is_delivered_once(self) -> None:
         for ttl, rules in ((100, []), (3_600_000, ["deduplication"])):
@@ -393,6 +400,11 @@ class Order(OracleTest):
         self.expect(story(1, 2))
         self.expect(story(2), "stream")
         self.expect(story(1, 1), "duplicate")
+
+    def test_a_reader_may_miss_a_superseded_message_that_another_replica_still_has(self) -> None:
+        for key, rules in (("k", []), ("other", ["stream"])):
+            story = Story({"x-cleanup-policy": "compact"}, type="stream").publish(1, key=key).publish(2, key="k")
+            self.expect(story.deliver(2, "a", 3).deliver(1, "final-q", 5).deliver(2, "final-q", 6), *rules)
 
 
 class Waiting(OracleTest):

@@ -195,8 +195,13 @@ class Journeys:
                 yield Exit("expired")
             if rules.drops_head and crowd.pushes and crowd.may_exceed(rules, message.sent):
                 yield Exit("maxlen")
-            if rules.get("cleanup-policy") == "compact" and crowd.has_successor(message):
+            if rules.get("cleanup-policy") == "compact" and self.may_have_key(stay) and crowd.has_successor(message):
                 yield Exit("obsolete")
+
+    def may_have_key(self, stay: Stay) -> bool:
+        """Without a key of its own, a message has its routing key, unless its exchange is the default one."""
+        route = self.history.publishers[stay.message.publisher].route
+        return stay.message.key is not None or not stay.is_direct or route.exchange != ""
 
     def queue_exits(self, queue: Queue, stay: Stay) -> Iterator[Exit]:
         history = self.history
@@ -227,6 +232,11 @@ class Journeys:
                 yield Exit("maxlen", targets, repeats=is_retried, is_copy=True)
         if stay.repeats or not any(it.verdict in REMOVING and history.is_certain(it) for it in deliveries):
             yield from self.unobserved_exits(queue, stay)
+        elif queue.name in history.shovels:
+            # A shovel that fails after its publish leaves the message to another consumer.
+            is_redelivered = any(it.redelivered is not False for it in deliveries)
+            if is_redelivered and self.shovel_repeats(queue.name, message.sent):
+                yield Exit("copied", [history.shovels[queue.name]], "shovel", repeats=True, is_copy=True)
 
     def unobserved_exits(self, queue: Queue, stay: Stay) -> Iterator[Exit]:
         """The exits that need no verdict of a client."""

@@ -136,12 +136,15 @@ def stream_logs(journeys: Journeys) -> Iterator[Violation]:
         reads = {it.id: [each.message for each in history.by_session.get(it.id, []) if each.message in once] for it in sessions}
         log = reads[finals[-1].id]
         retained = set(log)
+        # Each replica compacts on its own, so a reader may miss a message that the final reader gets.
+        superseded = {name for name, stay in journeys.stays[queue.name].items() if any(it.reason == "obsolete" for it in stay.exits)}
         for session, read in reads.items():
             if repeated := [name for name, count in collections.Counter(read).items() if count > 1]:
                 yield Violation("duplicate", f"{session} read {repeated[0]} twice from {queue.name}")
                 continue
             colour = history.consumer(session).colour
-            expected = (name for name in log if colour in (None, history.messages[name].colour))
+            compacted = superseded.difference(read)
+            expected = (name for name in log if name not in compacted and colour in (None, history.messages[name].colour))
             for wanted, found in zip(expected, (name for name in read if name in retained), strict=False):
                 if wanted != found:
                     yield Violation("stream", f"{session} read {found} from {queue.name} where the log has {wanted}")
