@@ -211,13 +211,18 @@ impl Sampler {
 
     /// Returns the statuses of `now`, or those of the last reading if the queues are too busy to answer within a few
     /// milliseconds. `only` are the queues that were asked for. The reading is used only if this node already led all
-    /// queues of `led` then, because the others would appear to be unavailable.
+    /// queues of `led` then, because the others would appear to be unavailable. A request for a single queue, with any
+    /// number of partitions, always waits, because its answer must reflect a command that has just completed.
     pub async fn fresh_or_cached(
         &self,
         now: impl Future<Output = Vec<QueueStatus>>,
         only: Option<&[QueueId]>,
         led: &[QueueId],
     ) -> Vec<QueueStatus> {
+        let is_one_queue = |ids: &[QueueId]| ids.windows(2).all(|pair| pair[0].base() == pair[1].base());
+        if only.is_some_and(is_one_queue) {
+            return now.await;
+        }
         let mut now = std::pin::pin!(now);
         if let Ok(statuses) = tokio::time::timeout(STATUS_TIMEOUT, &mut now).await {
             return statuses;
@@ -461,6 +466,7 @@ mod tests {
     #[tokio::test]
     async fn a_queue_that_was_not_led_at_the_last_reading_is_awaited() {
         let sampler = Sampler::default();
+        let asked = [QueueId(1), QueueId(2)];
         let led = [QueueId(1)];
         for last in [vec![], vec![QueueStatus { leading: false, ..status(led[0]) }]] {
             *sampler.last.lock() = Some(Arc::new(last));
@@ -468,9 +474,22 @@ mod tests {
                 tokio::time::sleep(5 * STATUS_TIMEOUT).await;
                 vec![status(led[0])]
             };
-            let found = sampler.fresh_or_cached(slow, Some(&led), &led).await;
+            let found = sampler.fresh_or_cached(slow, Some(&asked), &led).await;
             assert!(found.first().is_some_and(|status| status.leading));
         }
+    }
+
+    #[tokio::test]
+    async fn the_partitions_of_a_single_queue_are_awaited() {
+        let sampler = Sampler::default();
+        let partitions = [QueueId(1), QueueId(1).with_partition(1)];
+        *sampler.last.lock() = Some(Arc::new(partitions.map(status).to_vec()));
+        let slow = async {
+            tokio::time::sleep(5 * STATUS_TIMEOUT).await;
+            partitions.map(|id| QueueStatus { ready: 7, ..status(id) }).to_vec()
+        };
+        let found = sampler.fresh_or_cached(slow, Some(&partitions), &partitions).await;
+        assert_eq!(found.iter().map(|status| status.ready).collect::<Vec<_>>(), [7, 7]);
     }
 
     #[test]

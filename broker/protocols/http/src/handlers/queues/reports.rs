@@ -64,9 +64,6 @@ pub(crate) async fn statuses(api: &Api, only: Option<&[QueueId]>) -> Vec<QueueSt
         }
         statuses
     };
-    if queues.len() < 2 {
-        return now.await;
-    }
     let led: Vec<QueueId> = {
         let me = api.cluster.process();
         let catalog = api.cluster.catalog();
