@@ -157,7 +157,8 @@ FURTHER_TESTS = [
     ARCHIVE,
     DELIVERY,
     Suite("client-library", "The Rust client library against a cluster, MariaDB and Redis", "build delivery",
-          [f"{CARGO_TEST} --test library -- {RUST_ARGUMENTS}"], after=("build", "test-binaries")),
+          [f"{CARGO_TEST} --test library -- {RUST_ARGUMENTS}", f"{CARGO_TEST} --lib -- --ignored redis::tests::"],
+          after=("build", "test-binaries")),
     Suite("authentication", "The LDAP and HTTP backends, and a comparison with RabbitMQ 4.2's recording", "python ldap",
           [python("authentication/compare.py"), pytest("authentication/test_backends.py", "authentication/test_protocols.py")]),
     Suite("drill", "A selection of failure drills", "drills", [

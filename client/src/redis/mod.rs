@@ -310,6 +310,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "starts redis-server: run `make client-library`"]
     async fn a_message_is_retried_until_it_is_handled_and_then_skipped() {
         let server = Server::start();
         let inbox = server.inbox().await;
@@ -331,6 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "starts redis-server: run `make client-library`"]
     async fn a_second_consumer_waits_for_the_first() {
         let server = Server::start();
         let inbox = server.inbox().await;
@@ -359,6 +361,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "starts redis-server: run `make client-library`"]
     async fn only_the_owner_can_renew_a_claim() {
         let server = Server::start();
         let inbox = server.inbox().await;
