@@ -124,7 +124,7 @@ def rejected_at_once(cluster: Cluster, messages: int) -> None:
     eventually("all of them in the other queue", arrived)
     took = time.monotonic() - started
     drain = Drain(two, "bin")
-    eventually("each of them", lambda: len(drain.came) == messages)
+    await_count("delivered", lambda: len(drain.came), messages)
     drain.stop()
     assert all(len(times) == 1 for times in drain.came.values()), "messages were duplicated without a fault"
     grown = max(most[name] - before[name] for name in before)
