@@ -10,6 +10,7 @@ import dataclasses
 import json
 import lzma
 import sys
+import time
 from collections.abc import Sequence
 
 from tests.kafka.apache import ApacheKafka
@@ -26,6 +27,8 @@ RECORDED_SEEDS = (*range(1, 35), 1009, 2029, 2031, 2140, 2364, 2381, 5586)
 THREADS = 4
 # Programs leave their topics behind, so the brokers are replaced after this many.
 PROGRAMS_PER_BROKER = 100
+# After this time, Warren may have compacted a topic's aborted records, which Kafka keeps in its active segment.
+FIRST_COMPACTION_SECONDS = 15
 KAFKA_SETTINGS = ("transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
                   "transaction.state.log.num.partitions=1")
 
@@ -75,6 +78,7 @@ class Outcome:
 
 def check(cluster: KafkaCluster, seed: int, recorded: dict, is_verbose: bool) -> Outcome:
     outcome = Outcome()
+    started = time.monotonic()
     cluster.put(f"/api/users/{prefix_of(seed)}u", {"password_hash": "", "tags": ""})
     with Live(cluster.bootstrap, seed, is_kafka=False) as broker:
         side = Side(broker, seed)
@@ -82,12 +86,15 @@ def check(cluster: KafkaCluster, seed: int, recorded: dict, is_verbose: bool) ->
             outcome.compared.append(step)
             found = side.run(step)
             diverges = False
+            may_be_compacted = step.case.endswith("compacted topic") and time.monotonic() > started + FIRST_COMPACTION_SECONDS
             if is_verbose:
                 print(f"seed {seed}, step {number}: {step}\n  Kafka:  {expected}\n  Warren: {found}")
             for difference in differences.compare(expected, found):
                 if pattern := next((it for it in differences.PATTERNS if it.matches(step, difference)), None):
                     outcome.matched.add(pattern)
                     diverges |= pattern.diverges
+                elif may_be_compacted and ("/records" in difference.field or "/aborted_transactions" in difference.field):
+                    diverges = True
                 else:
                     outcome.unlisted.append(f"seed {seed}, step {number}, {step.api} v{step.version} ({step.case}): "
                                             "{} is {:.200} in Kafka, {:.200} in Warren".format(*difference))
