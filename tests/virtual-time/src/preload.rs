@@ -1,7 +1,8 @@
 //! The library that every simulated process loads, above all to read the virtual clocks. Programs read clocks from the
 //! vDSO, without a system call that the simulator could intercept, and some do so without the C library.
 
-#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
+// `cargo test --lib` builds and runs this crate despite `test = false`, and its constructor needs the simulator.
+#![cfg(all(target_os = "linux", target_arch = "x86_64", not(test)))]
 #![allow(unsafe_code)]
 
 mod clock_file;
