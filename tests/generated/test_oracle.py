@@ -477,6 +477,13 @@ class Counts(OracleTest):
         for ready, rules in ((1, []), (2, ["count"])):
             self.expect(Story({"x-max-length-bytes": 500}, type="stream").publish(1, 2).read_late(2).count(ready), *rules)
 
+    def test_each_session_of_the_final_reader_reads_a_stream_from_its_start(self) -> None:
+        for ready, rules in ((2, []), (3, ["count"])):
+            story = Story(type="stream").publish(1, 2).read_late(1, 2).count(ready)
+            story.ledger.sessions.append(Session("earlier", "final-q", "node-1", 94, attached=94, ended=95.5, ending="closed"))
+            story.ledger.deliveries.append(Delivery("p-1", "earlier", 95, verdict="ack", settled=95.1))
+            self.expect(story, *rules)
+
     def test_a_queue_without_consumers_keeps_its_limit(self) -> None:
         for kind, rules in (("quorum", []), ("classic", ["length limit"])):
             story = Story({"x-max-length": 0, "x-overflow": "reject-publish"}, type=kind)

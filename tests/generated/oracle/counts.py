@@ -37,7 +37,9 @@ def ready_counts(journeys: Journeys) -> Iterator[Violation]:
     for census in history.ledger.censuses:
         queue = history.plan.queue(census.queue)
         sessions = [it for it in history.readers[queue.name] if it.client == final_reader(queue).name]
-        read = sum(len(history.by_session.get(it.id, [])) for it in sessions)
+        counts = [len(history.by_session.get(it.id, [])) for it in sessions]
+        # Each session reads a stream from its start.
+        read = max(counts, default=0) if queue.type == "stream" else sum(counts)
         versions = history.rules(queue.name)
         has_shrunk = census.ready > read and not can_shrink(journeys, queue)
         has_grown = census.ready < read and not can_grow(journeys, queue)
