@@ -241,6 +241,15 @@ class Publishes(OracleTest):
             story.session("a", ended=3, ending="broken")
             self.expect(story, *rules)
 
+    def test_a_transaction_fails_after_the_confirm_timeout_while_its_queue_has_no_replica(self) -> None:
+        single = {"definition": {"ha-mode": "nodes", "ha-params": ["node-2"]}}
+        for policy, ended, rules in ((single, 33, []), (single, 20, ["disconnected"]), ({}, 33, ["disconnected"])):
+            story = Story(policy=policy)
+            story.operate("kill", 2, 50, nodes=["node-2"])
+            story.plan.publishers[0].style = "transaction"
+            story.session("p", ended=ended, ending="broken")
+            self.expect(story, *rules)
+
     def test_consumers_survive_a_brief_freeze_of_their_node(self) -> None:
         for end, rules in ((4, ["disconnected"]), (20, [])):
             story = Story().operate("freeze", 2, end, nodes=["node-1"], effective_from=2, effective_until=end)

@@ -6,6 +6,9 @@ from tests.generated.ledger import NEVER, Session
 from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import CLOCK_SLACK, Journeys
 
+# The default of `replication.confirm-timeout`.
+CONFIRM_TIMEOUT_SECONDS = 30
+
 
 def is_accounted_for(journeys: Journeys, queue: str, message: str) -> bool:
     """Whether the message has a permitted exit, and is accounted for in all queues to which that exit leads."""
@@ -82,13 +85,19 @@ def may_end_consumer(history: History, session: Session, broke: float) -> bool:
     return history.may_time_out(session, session.ended)
 
 
+def may_have_timed_out(history: History, queue: str, session: Session, broke: float) -> bool:
+    """Whether a publish can have waited in vain for a queue whose settings give it too few replicas to survive a fault."""
+    sent = broke - CONFIRM_TIMEOUT_SECONDS
+    return sent >= session.opened and history.has_fault(sent, broke) and any(it.has_mode for it in history.rules(queue))
+
+
 def may_end_publisher(history: History, session: Session, broke: float) -> bool:
     publisher = history.publishers[session.client]
     if history.has_fault(session.opened, broke, session.node):
         return True
-    # Transactions, STOMP and MQTT report a full queue by closing, and AMQP 1.0 a deleted one.
+    # Transactions, STOMP and MQTT report a full or unavailable queue by closing, and AMQP 1.0 a deleted one.
     has_nacks = publisher.protocol == "amqp091" and publisher.style != "transaction"
-    return not has_nacks and any(history.may_refuse(queue) for queue in publisher.route.queues)
+    return not has_nacks and any(history.may_refuse(it) or may_have_timed_out(history, it, session, broke) for it in publisher.route.queues)
 
 
 def unanswered(journeys: Journeys) -> Iterator[Violation]:
