@@ -66,6 +66,9 @@ pub struct Options {
     /// Whether to start the thread that frees and upgrades segments. It writes to the database at moments of real time,
     /// so a simulation that stores only the catalog disables it.
     pub maintains_segments: bool,
+    /// Whether to start the thread that enables and starts compactions of the logs. A compaction ends all writes when it
+    /// meets damage, so tests of damaged tables disable it.
+    pub sweeps: bool,
 }
 
 impl Options {
@@ -81,6 +84,7 @@ impl Options {
             segment_bytes: 32 << 20,
             keeps_reserve: false,
             maintains_segments: true,
+            sweeps: true,
         }
     }
 }
@@ -202,7 +206,11 @@ fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> 
     Ok(Arc::new(Database {
         lacks_segments: logs.segments.lacks_files(),
         reclaimer: if options.maintains_segments { Reclaimer::start(Arc::clone(&logs))? } else { Reclaimer::STOPPED },
-        sweeper: Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?,
+        sweeper: if options.sweeps {
+            Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?
+        } else {
+            Sweeper::STOPPED
+        },
         _watchdog: watchdog,
         logs,
         identity,

@@ -51,6 +51,9 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
+    /// A handle without a thread.
+    pub(crate) const STOPPED: Self = Self { running: None };
+
     /// Starts the thread, which handles the requests sent to [`Logs::sweeper`].
     pub(crate) fn start(logs: Arc<Logs>, requests: Receiver<Request>, keeps_reserve: bool) -> Result<Self, StoreError> {
         let shared = Arc::clone(&logs);

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use rand::seq::{IndexedMutRandom, IndexedRandom};
 use rand::{Rng, SeedableRng};
 use rocksdb::{BottommostLevelCompaction, CompactOptions, IteratorMode};
 use warren_replication::step::Write;
-use warren_store::{Database, LogStore, Options, is_table_damage};
+use warren_store::{Database, LogStore, Options, is_table_damage, open};
 use warren_types::{Index, QueueId};
 
 use crate::mounts::{mount, skip, unshared};
@@ -212,11 +213,19 @@ fn fill_table(store: &Database, queue: QueueId) {
     store.commit(&[(queue, Some(Write::Append { first: Index(1), entries }))]).unwrap();
 }
 
+/// A store that compacts only on request. Otherwise a slow test would meet a failed compaction at a random point.
+fn start_unswept(dir: &Path) -> Arc<Database> {
+    let store = open(dir, &Options { segment_bytes: 128 << 10, sweeps: false, ..Options::new("a") }).unwrap();
+    store.allow_format_3();
+    store.allow_format_4();
+    store
+}
+
 /// A directory in which [`Q`] has a thousand entries in a table, and the path of that table.
 fn with_table() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
-    fill_table(&start(dir.path()), Q);
-    start(dir.path()).commit(&append(OTHER, 1, "newer".into())).unwrap();
+    fill_table(&start_unswept(dir.path()), Q);
+    start_unswept(dir.path()).commit(&append(OTHER, 1, "newer".into())).unwrap();
     let tables = files(&dir.path().join("db")).into_iter().filter(|file| file.extension() == Some("sst".as_ref()));
     let table = tables.max_by_key(|file| file.metadata().unwrap().len()).unwrap();
     (dir, table)
@@ -235,7 +244,7 @@ fn a_corrupt_block_damages_only_its_entries() {
     for index in [1, 500, 1_000] {
         let (dir, table) = with_table();
         flip_entry(&table, index);
-        let store = start(dir.path());
+        let store = start_unswept(dir.path());
         let ends: Vec<_> = store.recover().unwrap().iter().map(|stored| stored.log.1.0).collect();
         assert_eq!(ends, [1_001, 2]);
         let lost = damaged(&store, Q, small);
@@ -243,7 +252,7 @@ fn a_corrupt_block_damages_only_its_entries() {
         repair(&store, Q, &lost, small);
         assert_eq!(damaged(&store, Q, small), []);
         drop(store);
-        assert_eq!(damaged(&start(dir.path()), Q, small), []);
+        assert_eq!(damaged(&start_unswept(dir.path()), Q, small), []);
     }
 }
 
@@ -259,14 +268,14 @@ fn a_misplaced_block_of_a_table_is_damage() {
         assert_eq!(starts[2] - starts[1], starts[3] - starts[2], "blocks of one size");
         bytes.copy_within(starts[1]..starts[2], starts[2]);
     });
-    let lost = damaged(&start(dir.path()), Q, small);
+    let lost = damaged(&start_unswept(dir.path()), Q, small);
     assert!((1..20).contains(&lost.len()), "{lost:?}");
 }
 
 #[test]
 fn a_log_whose_end_is_unknown_ends_with_a_damaged_entry() {
     let dir = tempfile::tempdir().unwrap();
-    let store = start(dir.path());
+    let store = start_unswept(dir.path());
     fill_table(&store, Q);
     store.commit(&append(OTHER, 1, "next".into())).unwrap();
     // As in the tables of earlier releases.
@@ -278,13 +287,13 @@ fn a_log_whose_end_is_unknown_ends_with_a_damaged_entry() {
     drop(store);
     flip_entry(&dir.path().join("db").join(&table.name[1..]), 1_000);
 
-    let store = start(dir.path());
+    let store = start_unswept(dir.path());
     let (last, entry) = all(&*store, Q).pop().unwrap();
     assert!(entry.is_empty() && (980..1_000).contains(&last), "{last}");
     store.commit(&[truncate(last)]).unwrap();
     store.commit(&append(Q, last, small(last))).unwrap();
     drop(store);
-    let store = start(dir.path());
+    let store = start_unswept(dir.path());
     assert_eq!((damaged(&store, Q, small), indices(&*store).pop()), (vec![], Some(last)));
 }
 
@@ -293,7 +302,7 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     let (dir, table) = with_table();
     flip_entry(&table, 300);
     flip_entry(&table, 600);
-    let store = start(dir.path());
+    let store = start_unswept(dir.path());
     store.commit(&append(OTHER, 2, large(2))).unwrap();
     let (repaired, left): (Vec<_>, Vec<_>) = damaged(&store, Q, small).into_iter().partition(|index| *index < 400);
     repair(&store, Q, &repaired, small);
@@ -303,7 +312,7 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     assert!(is_table_damage(&error), "{error}");
     drop(store);
 
-    let store = start(dir.path());
+    let store = start_unswept(dir.path());
     store.check_age(0).unwrap();
     assert_eq!(damaged(&store, Q, small), left);
     assert_eq!(all(&*store, OTHER), [(1, "newer".into()), (2, large(2))]);
@@ -313,7 +322,7 @@ fn a_table_that_stops_a_compaction_is_replaced_at_the_next_start() {
     db.compact_range_cf(db.cf_handle("log").unwrap(), None::<&[u8]>, None::<&[u8]>);
     store.commit(&[checkpoint("c", 0)]).unwrap();
     drop(store);
-    assert_eq!(damaged(&start(dir.path()), Q, small), []);
+    assert_eq!(damaged(&start_unswept(dir.path()), Q, small), []);
 }
 
 /// Otherwise the node would fail after its replicas were verified, when another node may have lost its disk.
@@ -347,7 +356,7 @@ fn damage_that_a_start_tolerates_never_fails_a_later_start() {
         tables.retain(|file| file.extension() == Some("sst".as_ref()));
         let table = tables.choose_weighted(random, |table| table.metadata().unwrap().len().min(200_000)).unwrap();
         edit(table, |bytes| *bytes.choose_mut(random).unwrap() ^= 1);
-        let Ok(store) = warren_store::open(dir.path(), &Options::new("a")) else { continue };
+        let Ok(store) = open(dir.path(), &Options::new("a")) else { continue };
         for family in ["raft-log", "raft-state"].map(|name| store.rocksdb().cf_handle(name).unwrap()) {
             let rows = store.rocksdb().iterator_cf(family, IteratorMode::End);
             assert_eq!(rows.map(Result::ok).take_while(Option::is_some).count(), 50, "seed {seed}");
