@@ -22,6 +22,7 @@ from tests.support.commit import seed_of_the_commit
 WARREN_SETTINGS = (LONG_LEASE, "cluster.latency-tolerance=10s")
 # Most attempts to shrink a missing packet wait for the timeout. The result is confirmed with the full one.
 SHRINKING_TIMEOUT = 1.0
+MAX_WARNINGS = 40
 
 
 def minimize(brokers: Brokers, program: Program, outcome: Outcome, max_attempts: int) -> tuple[Program, Outcome]:
@@ -61,6 +62,12 @@ def run_all(brokers: Brokers, programs: list[Program], jobs: int, max_failures: 
     return results
 
 
+def membership_warnings(cluster: MqttCluster) -> list[str]:
+    """The nodes' first warnings about their health. A starved cluster times out where Mosquitto only waits."""
+    lines = [f"{node.name}: {line}" for node in cluster.nodes for line in node.log().splitlines() if " WARN warren_membership" in line]
+    return sorted(lines, key=lambda it: it.partition(": ")[2])[:MAX_WARNINGS]
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=int, default=100, help="the number of programs")
@@ -96,6 +103,8 @@ def main() -> int:
             shrunk = pool.map(lambda it: minimize(brokers, *it, options.shrink), failed[:options.max_shrunk])
             for program, outcome in [*shrunk, *failed[options.max_shrunk:]]:
                 print(report(program, outcome, options.out), flush=True)
+        if failed:
+            print(*membership_warnings(cluster), sep="\n")
     steps = collections.Counter(step.operation for _, outcome in results for step in outcome.steps)
     print(f"{steps.total()} steps ({', '.join(f'{count} {name}' for name, count in steps.most_common())})")
     print(f"{len(results)} programs with {sum(it.deliveries for _, it in results)} deliveries: {len(failed)} differ")
