@@ -3,13 +3,15 @@
 //! nodes contradict that.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Interval, MissedTickBehavior, Sleep, interval_at, sleep};
-use warren_types::{CLOCK_TOLERANCE, Clock, Moment};
+use warren_types::{CLOCK_TOLERANCE, Clock, Moment, NodeId};
+
+use crate::config::TICK;
 
 /// The current time on the protocol's clock.
 #[must_use]
@@ -120,17 +122,36 @@ pub fn until(moment: Moment) -> Duration {
     Duration::from_micros(moment.micros_since(now()))
 }
 
-/// The time since the wall clock last passed a multiple of `period`.
-#[must_use]
-pub fn since_tick(period: Duration) -> Duration {
-    let nanos = since_epoch().as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+/// How far this process's [ticks](tick) precede the [shared ones](shared_tick), in microseconds.
+static PHASE: AtomicU64 = AtomicU64::new(0);
+
+/// Shifts this process's [ticks](tick) by an amount that depends on its node. A confirm needs all replicas, so it would be
+/// slowest if they all did their periodic work at once.
+pub fn set_phase(node: NodeId) {
+    // Whole milliseconds, which is the resolution of timers.
+    PHASE.store(node.0 % micros(TICK) / 1_000 * 1_000, Relaxed);
+}
+
+fn since_multiple(time: Duration, period: Duration) -> Duration {
+    let nanos = time.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
-/// Sleeps until the wall clock passes the next multiple of `period`, and never for longer than `period`. Periodic
-/// tasks that wait this way share one wake-up, which costs an idle node more than their work does.
+/// The time since the wall clock last passed a multiple of `period`.
+pub(crate) fn since_shared_tick(period: Duration) -> Duration {
+    since_multiple(since_epoch(), period)
+}
+
+/// Sleeps until the wall clock passes the next multiple of `period`, which happens on all nodes at about the same time.
+pub fn shared_tick(period: Duration) -> Sleep {
+    sleep(period - since_shared_tick(period))
+}
+
+/// Sleeps until this process's next tick of this `period`, and never for longer than that. Periodic tasks that wait this way
+/// share one wake-up, which costs an idle node more than their work does.
 pub fn tick(period: Duration) -> Sleep {
-    sleep(period - since_tick(period))
+    let phase = Duration::from_micros(PHASE.load(Relaxed));
+    sleep(period - since_multiple(since_epoch() + phase, period))
 }
 
 /// Repeats [`tick`], starting immediately.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use warren_trust::Trust;
 
+use crate::gossip::detector::SILENT_INTERVALS;
+
 /// The configuration of one node's membership.
 #[derive(Clone, Debug)]
 pub struct MembershipConfig {
@@ -77,7 +79,8 @@ pub struct AutomaticRebalance {
 pub struct Timing {
     /// The duration of a node lease (§6.7).
     pub lease: Duration,
-    /// The longest interval between two requests of the Raft leader to a voter. It must be shorter than `raft_lease`.
+    /// The longest interval between two requests of the Raft leader to a voter, unless the cluster is quiet (§6.15). It
+    /// must be shorter than `raft_lease`.
     pub heartbeat: Duration,
     /// The Raft lease: how long a node rejects vote requests after its last contact with the leader. It delays the
     /// election after a leader dies, so it is short; `silence` protects a live leader.
@@ -85,10 +88,8 @@ pub struct Timing {
     /// How long a Raft leader that gossip reports as alive may be silent before another node starts an election. The
     /// leader may just be busy.
     pub silence: Duration,
-    /// The gossip interval.
+    /// The interval between two rounds of gossip, unless the cluster is quiet.
     pub gossip: Duration,
-    /// A node is dead after a silence of this many mean gossip intervals.
-    pub phi: f64,
     /// The latency of this node's disk and connections that never counts as slow (§6.13).
     pub tolerance: Duration,
     /// How long a process may be silent before its exclusive and transient queues are deleted.
@@ -110,7 +111,6 @@ impl Default for Timing {
             raft_lease: Duration::from_millis(100),
             silence: Duration::from_millis(1_500),
             gossip: Duration::from_millis(100),
-            phi: 20.0,
             tolerance: Duration::from_millis(40),
             absence_grace: Duration::from_secs(15),
             propose: Duration::from_secs(10),
@@ -125,8 +125,8 @@ impl Timing {
     /// which a node still counts as alive.
     #[must_use]
     pub fn detector(&self) -> Duration {
-        // Both requests and responses count as heartbeats, so their mean interval is about half the gossip interval.
-        self.gossip.mul_f64(self.phi / 2.0) + self.gossip
+        // The last heartbeat may be relayed in one round, and noticed in the next.
+        self.gossip * (SILENT_INTERVALS + 2)
     }
 
     /// The longest interval between two requests for a lease.
@@ -135,5 +135,5 @@ impl Timing {
     }
 }
 
-/// The [tick](crate::clock::tick) of membership's periodic tasks. It coincides with the renewal of a default lease.
+/// The [tick](crate::clock::tick) of membership's periodic tasks, and the interval between the renewals of a default lease.
 pub(crate) const TICK: Duration = Duration::from_millis(200);

@@ -14,6 +14,7 @@ use crate::form::Formation;
 use crate::gossip::Gossip;
 use crate::handles::Handles;
 use crate::health::Health;
+use crate::heartbeats::Heartbeats;
 use crate::identity::Identity;
 use crate::lease::grants::Grants;
 use crate::lease::own::OwnLease;
@@ -44,6 +45,7 @@ pub(crate) struct Core {
     pub(crate) formation: Formation,
     pub(crate) liveness: Liveness,
     pub(crate) health: Health,
+    pub(crate) heartbeats: Arc<Heartbeats>,
 
     // Leases and time.
     pub(crate) lease: OwnLease,
@@ -81,6 +83,7 @@ impl Core {
             formation: Formation::default(),
             liveness,
             health: Health::default(),
+            heartbeats: Arc::default(),
             lease: OwnLease::none(),
             grants,
             delays,
@@ -111,6 +114,11 @@ impl Core {
     /// See [`Handles::gossip`].
     pub(crate) fn gossip(&self) -> Option<&Gossip> {
         self.handles.gossip()
+    }
+
+    /// See [`Gossip::is_quiet`].
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.gossip().is_some_and(Gossip::is_quiet)
     }
 
     /// See [`Handles::leader`].

@@ -1,5 +1,5 @@
 //! Gossip (chitchat over UDP) spreads the liveness, addresses and load of nodes. Each node runs its own failure
-//! detector, and nodes may disagree, so gossip only triggers actions and never decides them.
+//! [detector], and nodes may disagree, so gossip only triggers actions and never decides them. [`rounds`] sets the pace.
 //!
 //! One key holds a process's static data and its cluster. Load, usage and alarms change often, so they have separate
 //! keys. Only a node's heaviest queues are listed.
@@ -8,14 +8,17 @@
 //! from its node. So this module truncates or splits values that may grow. It also forgets dead processes within
 //! minutes, because every message lists them.
 
+pub(crate) mod detector;
 mod parts;
 mod records;
+mod roster;
+mod rounds;
 pub(crate) mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chitchat::transport::Transport;
@@ -24,18 +27,22 @@ use chitchat::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::task::AbortHandle;
 use warren_catalog::balance::Weights;
 use warren_catalog::health::Report;
 use warren_store::ClusterId;
 use warren_types::{Boot, Incarnation, NodeId, Process};
 
-use crate::config::{MembershipConfig, TICK, Timing};
+use crate::config::{MembershipConfig, TICK};
 use crate::delays::Delays;
 use crate::health::alarms::GossipedAlarm;
+use crate::heartbeats::Heartbeats;
 use crate::usage::Usage;
 use crate::watermarks::{Start, Watermark, Watermarks};
+use detector::Detector;
 use records::Records;
+use roster::RosterKeeper;
+use rounds::{QUIET_INTERVAL, Rounds};
 
 const RECORD: &str = "node";
 const LOAD: &str = "load";
@@ -46,6 +53,7 @@ const REPORT: &str = "health";
 const WATERMARK: &str = "vouched";
 const REMEMBERED: &str = "remembered";
 const SIZE: &str = "size";
+const STEADY: &str = "steady";
 pub(crate) const METRICS: &str = "figures";
 pub(crate) const ARCHIVE: &str = "archive";
 const WEIGHTS: &str = "weights";
@@ -158,13 +166,36 @@ type LastRecords = parking_lot::Mutex<BTreeMap<(Option<u64>, u64), Record>>;
 
 /// This node's gossip instance. Dropping it stops gossip.
 pub(crate) struct Gossip {
-    handle: ChitchatHandle,
+    shared: Arc<Shared>,
+    rounds: AbortHandle,
     own: parking_lot::Mutex<Record>,
     roster: watch::Receiver<Arc<Roster>>,
     last_records: Arc<LastRecords>,
     records: parking_lot::Mutex<Records>,
     /// The largest number of parts that usage was split into so far.
     usage_parts: AtomicUsize,
+}
+
+/// The state that [`Gossip`] shares with its [`Rounds`].
+struct Shared {
+    handle: ChitchatHandle,
+    /// The interval of the rounds at the full rate.
+    interval: Duration,
+    detector: parking_lot::Mutex<Detector<ChitchatId>>,
+    is_quiet: AtomicBool,
+}
+
+impl Shared {
+    fn contact(&self, address: SocketAddr) {
+        // This fails only if gossip has ended, which `ended` reports.
+        let _ = self.handle.gossip(address);
+    }
+}
+
+/// The observations that tell how long a process may be silent in gossip.
+pub(crate) struct Evidence {
+    pub(crate) delays: Arc<Delays>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
 }
 
 impl Gossip {
@@ -179,7 +210,7 @@ impl Gossip {
         remembered: &Watermarks,
         transport: &dyn Transport,
         protocol_version: ProtocolVersion,
-        delays: Arc<Delays>,
+        evidence: Evidence,
     ) -> anyhow::Result<Self> {
         let started = record.starts.last().map_or_else(crate::clock::system, |start| start.started);
         let chitchat = ChitchatConfig {
@@ -187,10 +218,10 @@ impl Gossip {
             // with every start unless the clock is set back.
             chitchat_id: ChitchatId::new(record.name.clone(), started, record.catalog),
             cluster_id: config.cluster_name.clone(),
-            gossip_interval: config.timing.gossip,
+            gossip_interval: QUIET_INTERVAL,
             listen_addr: listen,
             seed_nodes: config.seeds.clone(),
-            failure_detector_config: detector(&config.timing),
+            failure_detector_config: retention(),
             marked_for_deletion_grace_period: DEAD_NODE_RETENTION,
             catchup_callback: None,
             extra_liveness_predicate: None,
@@ -202,7 +233,12 @@ impl Gossip {
             (REMEMBERED.to_owned(), to_json(remembered)),
         ];
         let handle = spawn_chitchat(chitchat, keys, transport).await?;
-        let live = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
+        let shared = Arc::new(Shared {
+            handle,
+            interval: config.timing.gossip,
+            detector: parking_lot::Mutex::default(),
+            is_quiet: AtomicBool::new(false),
+        });
         let own = Announcement {
             started,
             record: record.clone(),
@@ -213,9 +249,15 @@ impl Gossip {
         };
         let (sender, roster) = watch::channel(Arc::new(Roster::from([(own.record.process(), own)])));
         let last_records = Arc::default();
-        warren_tasks::spawn("roster", track_roster(live, sender, Arc::clone(&last_records), delays));
+        let rounds = Rounds {
+            shared: Arc::clone(&shared),
+            heartbeats: evidence.heartbeats,
+            roster: RosterKeeper::new(sender, Arc::clone(&last_records), evidence.delays),
+            announced: 0,
+        };
         Ok(Self {
-            handle,
+            shared,
+            rounds: warren_tasks::spawn("roster", rounds.run()).abort_handle(),
             own: parking_lot::Mutex::new(record),
             roster,
             last_records,
@@ -231,8 +273,27 @@ impl Gossip {
 
     /// Starts a round of gossip with an address.
     pub(crate) fn contact(&self, address: SocketAddr) {
-        // This fails only if gossip has ended, which `ended` reports.
-        let _ = self.handle.gossip(address);
+        self.shared.contact(address);
+    }
+
+    /// Whether all live processes are [steady](crate::heartbeats).
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.shared.is_quiet.load(Ordering::Relaxed)
+    }
+
+    /// Publishes whether this node is [steady](crate::heartbeats).
+    pub(crate) async fn set_steady(&self, is_steady: bool) {
+        self.set(STEADY, to_json(&is_steady)).await;
+    }
+
+    /// How long this node has run without news that each process is alive. A paused process reports its pause only
+    /// afterwards. Until then, this is the only sign, and a faulty link does not cause it, because any node relays gossip.
+    pub(crate) async fn silences(&self) -> BTreeMap<Process, Duration> {
+        let silence = |record: &Record, state: &NodeState| {
+            let rounds = self.shared.detector.lock().silence(state.chitchat_id());
+            Some((record.process(), self.shared.interval * rounds))
+        };
+        self.select(silence).await.into_iter().collect()
     }
 
     /// The latest record of a node of this cluster, even if the node no longer gossips.
@@ -243,7 +304,7 @@ impl Gossip {
 
     /// Waits until gossip ends, and returns the reason.
     pub(crate) async fn ended(&self) -> String {
-        match self.handle.termination_watcher().await {
+        match self.shared.handle.termination_watcher().await {
             Ok(()) => "no reason given".to_owned(),
             Err(error) => format!("{error:#}"),
         }
@@ -415,114 +476,29 @@ impl Gossip {
 
     /// Applies `select` to all known processes, including those that exited recently.
     async fn select<T>(&self, select: impl Fn(&Record, &NodeState) -> Option<T>) -> Vec<T> {
-        self.handle.with_chitchat(|chitchat| self.records.lock().select(chitchat.node_states(), &select)).await
+        self.shared.handle.with_chitchat(|chitchat| self.records.lock().select(chitchat.node_states(), &select)).await
     }
 
     async fn set(&self, key: &str, value: String) {
-        self.handle.with_chitchat(|chitchat| chitchat.self_node_state().set(key, &value)).await;
+        self.shared.handle.with_chitchat(|chitchat| chitchat.self_node_state().set(key, &value)).await;
     }
 }
 
 impl Drop for Gossip {
     fn drop(&mut self) {
-        self.handle.abort();
+        self.rounds.abort();
+        self.shared.handle.abort();
     }
 }
 
-fn detector(timing: &Timing) -> FailureDetectorConfig {
+/// Chitchat's detector decides only whom its own rounds contact, and when it forgets a process.
+fn retention() -> FailureDetectorConfig {
     FailureDetectorConfig {
-        phi_threshold: timing.phi,
-        sampling_window_size: 200,
-        max_interval: timing.gossip * 10,
-        initial_interval: timing.gossip,
+        max_interval: QUIET_INTERVAL * 2,
+        initial_interval: QUIET_INTERVAL,
         dead_node_grace_period: DEAD_NODE_RETENTION,
+        ..FailureDetectorConfig::default()
     }
-}
-
-/// Keeps the roster in sync with chitchat's live nodes. Chitchat's detector does not learn from long pauses, so a process
-/// that it has lost stays for the [allowance](crate::delays), or for its own usual pauses.
-async fn track_roster(
-    mut live: watch::Receiver<BTreeMap<ChitchatId, NodeState>>,
-    sender: watch::Sender<Arc<Roster>>,
-    last_records: Arc<LastRecords>,
-    delays: Arc<Delays>,
-) {
-    let mut lost_at: BTreeMap<ChitchatId, Instant> = BTreeMap::new();
-    let mut parsed: BTreeMap<ChitchatId, (u64, Option<Announcement>)> = BTreeMap::new();
-    loop {
-        // Some key changes in nearly every round, but rarely one that the roster uses. Parsing all links each time
-        // would take time quadratic in the number of nodes.
-        let mut has_changed = false;
-        let mut before = std::mem::take(&mut parsed);
-        for (id, state) in live.borrow_and_update().iter() {
-            let version = roster_version(state);
-            let known = before.remove(id).filter(|(known, _)| *known == version);
-            has_changed |= known.is_none();
-            let parse = || {
-                let seen = seen(id, state);
-                if let Some(Announcement { record, .. }) = &seen {
-                    last_records.lock().insert((record.cluster, record.node), record.clone());
-                }
-                (version, seen)
-            };
-            parsed.insert(id.clone(), known.unwrap_or_else(parse));
-        }
-        lost_at.retain(|id, _| before.contains_key(id));
-        for (id, known) in before {
-            let since = *lost_at.entry(id.clone()).or_insert_with(Instant::now);
-            let usual_pause = known.1.as_ref().map_or(Duration::ZERO, Announcement::tolerated_pause);
-            if since.elapsed() >= delays.allowance().max(usual_pause) {
-                has_changed = true;
-            } else {
-                parsed.insert(id, known);
-            }
-        }
-        let present =
-            parsed.values().filter_map(|(_, seen)| seen.as_ref()).filter(|seen| has_changed && !seen.record.leaving);
-        let roster: Roster = present.map(|seen| (seen.record.process(), seen.clone())).collect();
-        if !roster.is_empty() {
-            sender.send_if_modified(|current| {
-                let changed = **current != roster;
-                if changed {
-                    *current = Arc::new(roster);
-                }
-                changed
-            });
-        }
-        tokio::select! {
-            changed = live.changed() => if changed.is_err() { return },
-            () = sender.closed() => return,
-            () = crate::clock::tick(TICK), if !lost_at.is_empty() => {}
-        }
-    }
-}
-
-/// Increases whenever a key that [`seen`] reads is set.
-fn roster_version(state: &NodeState) -> u64 {
-    let values = [RECORD, LOAD, ALARMS, LINKS, REPORT].into_iter().filter_map(|key| state.get_versioned(key));
-    values.chain(state.iter_prefix(USAGE).map(|(_, value)| value)).map(|value| value.version).sum()
-}
-
-fn seen(id: &ChitchatId, state: &NodeState) -> Option<Announcement> {
-    Some(Announcement {
-        started: id.generation_id,
-        record: from_json(state.get(RECORD)?)?,
-        load: state.get(LOAD).and_then(from_json).unwrap_or_default(),
-        alarms: state.get(ALARMS).and_then(from_json).unwrap_or_default(),
-        usage: usage(state),
-        report: Report {
-            links: state.get(LINKS).and_then(from_json),
-            ..state.get(REPORT).and_then(from_json).unwrap_or_default()
-        },
-    })
-}
-
-fn usage(state: &NodeState) -> Usage {
-    let mut sum = Usage::default();
-    for (_, part) in state.iter_prefix(USAGE) {
-        from_json::<Usage>(&part.value).iter().for_each(|part| sum.add(part));
-    }
-    sum
 }
 
 fn to_json<T: Serialize + ?Sized>(value: &T) -> String {

@@ -2,7 +2,7 @@
 //!
 //! * `core.rs`: the parts that all tasks share, among them `identity.rs`, `lifecycle.rs` and `handles.rs`.
 //! * `raft/`: replicates the catalog, whose state machine is [`warren_catalog`].
-//! * `gossip.rs`, `liveness.rs`: failure detection. `discovery.rs`: nodes that gossip does not show.
+//! * `heartbeats.rs`, `gossip.rs`, `liveness.rs`: failure detection. `discovery.rs`: nodes that gossip does not show.
 //! * `lease/`: node leases (§6.7). `controller.rs`: elections of queue leaders (§6). `elections.rs`: elections of the
 //!   catalog leader. `balancer.rs`: moves of replicas.
 //! * `health/`: measures disks and connections (§6.13). `succession.rs`: keeps the catalog's leader a healthy node.
@@ -38,6 +38,7 @@ mod form;
 mod gossip;
 mod handles;
 mod health;
+mod heartbeats;
 mod identity;
 mod join;
 mod lease;
@@ -340,6 +341,12 @@ impl Membership {
     #[must_use]
     pub fn allowance(&self) -> Duration {
         self.inner.core.delays.allowance()
+    }
+
+    /// Whether all nodes have recently seen no fault, so that they exchange little more than heartbeats (§6.15).
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        self.inner.core.is_quiet()
     }
 
     /// How long this process has been kept from running since its start, in pauses that endanger a lease.

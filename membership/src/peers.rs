@@ -102,9 +102,9 @@ impl Peers {
         }
     }
 
-    /// A client with a connection of its own. See [`Self::client`].
-    pub(crate) fn new_client(&self, node: NodeId) -> Option<Client> {
-        connect(&self.address(node)?, &self.trust, self.connect_timeout)
+    /// A client with a connection of its own, which sends no keep-alives. See [`Self::client`].
+    pub(crate) fn probe_client(&self, node: NodeId) -> Option<Client> {
+        Some(connect_to(endpoint(&self.address(node)?)?, &self.trust, self.connect_timeout))
     }
 
     /// The client for a node. Must be called on the membership runtime, since the connection of a new
@@ -132,13 +132,20 @@ impl Peers {
 /// The kernel of a paused peer still acknowledges packets. TCP's short timeouts therefore detect a broken network, while
 /// those that need the peer's process are long.
 pub(crate) fn connect(address: &str, trust: &Trust, timeout: Duration) -> Option<Client> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    let timeouts = TcpTimeouts { connect: timeout, unacknowledged: timeout.max(KEEP_ALIVE * 2) };
-    let channel = endpoint
-        .connect_timeout(timeout + MAX_ALLOWANCE)
+    let endpoint = endpoint(address)?
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE + MAX_ALLOWANCE)
-        .keep_alive_while_idle(true)
-        .connect_with_connector_lazy(dialer_with(trust, Some(timeouts)));
-    Some(CatalogClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE))
+        .keep_alive_while_idle(true);
+    Some(connect_to(endpoint, trust, timeout))
+}
+
+fn endpoint(address: &str) -> Option<Endpoint> {
+    Endpoint::from_shared(format!("http://{address}")).ok()
+}
+
+fn connect_to(endpoint: Endpoint, trust: &Trust, timeout: Duration) -> Client {
+    let timeouts = TcpTimeouts { connect: timeout, unacknowledged: timeout.max(KEEP_ALIVE * 2) };
+    let dialer = dialer_with(trust, Some(timeouts));
+    let channel = endpoint.connect_timeout(timeout + MAX_ALLOWANCE).connect_with_connector_lazy(dialer);
+    CatalogClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
 }

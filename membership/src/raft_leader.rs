@@ -169,7 +169,7 @@ impl Core {
             })
         };
         let period = self.config.timing.renewal();
-        let delay = rounds::delay(period, clock::since_tick(period));
+        let delay = rounds::delay(period, clock::since_shared_tick(period));
         let confirmed = self.grants.rounds().join(delay, self.handles.read_index()).await;
         self.grants.change(|table| match confirmed {
             Ok(read) => table.confirm(grant, read),

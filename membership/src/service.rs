@@ -20,6 +20,7 @@ use warren_types::{Boot, Incarnation, NodeId, Process};
 
 use crate::clock;
 use crate::core::Core;
+use crate::heartbeats::Carrier;
 use crate::peers::MAX_MESSAGE;
 use crate::raft::network::SnapshotAnswer;
 use crate::raft::{Raft, TypeConfig};
@@ -118,10 +119,12 @@ fn from_wire(process: Option<WireProcess>) -> Result<(Process, Option<Header>), 
 impl Catalog for Service {
     async fn append_entries(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let rpc = self.payload(request, |rpc: &AppendEntriesRequest<TypeConfig>| Some(rpc.vote.leader_id.term))?;
+        let leader = NodeId(rpc.vote.leader_id.node_id);
         let contact = self.core.liveness.begin_contact();
         let answered = self.raft()?.append_entries(rpc).await.map_err(failed)?;
         if !matches!(answered, AppendEntriesResponse::HigherVote(_)) {
             contact.confirm();
+            self.core.heartbeats.record(leader, Carrier::Append);
         }
         answer(&answered)
     }
@@ -232,6 +235,9 @@ impl Catalog for Service {
     async fn echo(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let Payload { header, body, .. } = request.into_inner();
         self.check(header)?;
+        if let Some(header) = header {
+            self.core.heartbeats.record(NodeId(header.from), Carrier::Probe);
+        }
         Ok(Response::new(Payload { body, ..Payload::default() }))
     }
 

@@ -10,7 +10,7 @@ use warren_types::{Damage, Process, QueueId};
 use crate::config::MembershipConfig;
 use crate::core::{Core, Parts};
 use crate::gossip::transport::{PLAIN, Sealed};
-use crate::gossip::{Gossip, Record};
+use crate::gossip::{Evidence, Gossip, Record};
 use crate::identity::Identity;
 use crate::lease::{extension, keeper};
 use crate::peers::Peers;
@@ -108,9 +108,9 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
         crate::runtime::unblocked(|| raft::watermarks::add_start(&core.database, start).map_err(|it| it.to_string()))
             .map_err(MembershipError::Catalog)?;
     let transport = Sealed { socket, trust: core.config.trust.clone(), exchanges: core.health.exchanges() };
+    let evidence = Evidence { delays: Arc::clone(&core.delays), heartbeats: Arc::clone(&core.heartbeats) };
     let gossip =
-        Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN, core.delays.clone())
-            .await;
+        Gossip::start(&core.config, listen, record(core, starts), &remembered, &transport, PLAIN, evidence).await;
     // The port must close when gossip stops.
     drop(transport);
     let gossip = gossip.map_err(MembershipError::Gossip)?;

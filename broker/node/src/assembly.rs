@@ -55,6 +55,7 @@ pub(super) async fn assemble(
     alarms::limit_backlogs(&config);
     let membership = settings::membership(&config, peer, http, amqp.first(), advertised, trust.clone()).await?;
     let names = addresses::advertised_names(&config, &membership);
+    warren_membership::clock::set_phase(database.node());
     let membership = Membership::open(membership, database.clone())?;
     let (transfers, moves) = mpsc::unbounded_channel();
     let (events, event_queue) = Events::new();

@@ -7,6 +7,7 @@ use warren_trust::Trust;
 use warren_types::QueueId;
 
 use super::*;
+use crate::config::Timing;
 
 /// The largest payload of a UDP datagram. The transport rejects longer messages.
 const DATAGRAM: usize = 65_507;
@@ -65,9 +66,8 @@ async fn start(node: u64, transport: &ChannelTransport) -> Gossip {
     };
     // The real transport compresses the messages of a large cluster too.
     let delays = Delays::new(config.timing.lease, watch::Sender::default().subscribe());
-    Gossip::start(&config, at, record, &Watermarks::default(), transport, ProtocolVersion::V1, delays.into())
-        .await
-        .unwrap()
+    let evidence = Evidence { delays: delays.into(), heartbeats: Arc::default() };
+    Gossip::start(&config, at, record, &Watermarks::default(), transport, ProtocolVersion::V1, evidence).await.unwrap()
 }
 
 struct Simulation {

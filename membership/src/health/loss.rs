@@ -67,6 +67,11 @@ impl Exchanges {
         self.last_backlog.lock().is_some_and(|at| at.elapsed() < BACKLOG_REPORTED_FOR)
     }
 
+    /// Whether each live node has responded before, and to all requests that preceded the last sample but one.
+    pub(super) fn are_all_answered(&self) -> bool {
+        self.peers.lock().values().all(Peer::has_answered_all)
+    }
+
     /// Takes a sample for these nodes, and forgets all others. Returns the lossy ones with their loss in percent.
     pub(super) fn sample(&self, live: impl Iterator<Item = (NodeId, SocketAddr)>) -> Vec<(NodeId, u8)> {
         let mut peers = self.peers.lock();
@@ -83,6 +88,12 @@ impl Exchanges {
 }
 
 impl Peer {
+    fn has_answered_all(&self) -> bool {
+        let (Some(previous), Some(first)) = (self.samples.get(1), self.samples.back()) else { return false };
+        let due = Counts { requests: previous.requests, responses: self.counts.responses };
+        self.counts.responses > 0 && due.lost_since(*first) == 0
+    }
+
     fn sample(&mut self) -> Option<u8> {
         self.samples.push_front(self.counts);
         self.samples.truncate(SECONDS * SAMPLES_PER_SECOND + 1);
@@ -119,6 +130,23 @@ mod tests {
             }
         }
         highest
+    }
+
+    #[test]
+    fn a_request_is_unanswered_from_the_second_sample_after_it() {
+        let exchanges = Exchanges::default();
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let is_answered_after_sample = || {
+            exchanges.sample([(NodeId(1), address)].into_iter());
+            exchanges.are_all_answered()
+        };
+        assert_eq!([(); 2].map(|()| is_answered_after_sample()), [false; 2], "it has never responded");
+        exchanges.responded(address);
+        assert!([(); 30].map(|()| is_answered_after_sample())[29]);
+        exchanges.requested(address);
+        assert_eq!([(); 2].map(|()| is_answered_after_sample()), [true, false]);
+        exchanges.responded(address);
+        assert!(is_answered_after_sample());
     }
 
     #[test]

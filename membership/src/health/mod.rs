@@ -7,7 +7,7 @@ mod gauge;
 pub(crate) mod loss;
 mod paths;
 mod scheduling;
-mod staleness;
+mod steadiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use gauge::Gauge;
 use loss::Exchanges;
 use paths::Paths;
 use scheduling::{RunQueue, SchedulingWindow};
-use staleness::Staleness;
+use steadiness::Steadiness;
 
 const PERIOD: Duration = Monitor::PERIOD;
 /// A latency is gossiped again when it has changed by this much, and by an eighth.
@@ -185,7 +185,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut published = Report::default();
     let mut run_queue = RunQueue::default();
     let mut scheduling_window = SchedulingWindow::default();
-    let mut staleness = Staleness::default();
+    let mut steadiness = Steadiness::default();
     let mut due = clock::tick(PERIOD).deadline();
     loop {
         tokio::time::sleep_until(due).await;
@@ -199,13 +199,14 @@ pub(crate) async fn run(core: Arc<Core>) {
             published.clone_from(&own);
         }
         let live = core.liveness.live_list();
-        staleness.observe(gossip.heartbeats(&live).await);
+        let silences = gossip.silences().await;
         let roster = gossip.roster().borrow().clone();
         let unheard = count_unheard(&own, &roster, &before);
         let mut reports = BTreeMap::new();
         for process in live {
             let Some(seen) = roster.get(&process) else { continue };
-            let overdue = whole_micros(staleness.of(&process).saturating_sub(core.config.timing.gossip * 2));
+            let silence = silences.get(&process).copied().unwrap_or_default();
+            let overdue = whole_micros(silence.saturating_sub(core.config.timing.gossip * 2));
             reports.insert(process, Report { overdue, ..seen.report.clone() });
         }
         let mut peer_delays = before.peer_delays.clone();
@@ -222,6 +223,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             core.liveness.notify();
         }
         alarms::log_changes(&core.catalog, &before, &now);
+        gossip.set_steady(steadiness.observe(&core)).await;
     }
 }
 
@@ -245,7 +247,7 @@ fn whole_micros(duration: Duration) -> Duration {
 fn measure(core: &Core, gossip: &Gossip, scheduling: SchedulingDelay) -> Report {
     let live: BTreeSet<Process> = core.liveness.live_list().into_iter().collect();
     let roster = gossip.roster().borrow().clone();
-    let addresses = roster.iter().filter(|(process, _)| live.contains(process));
+    let addresses = roster.iter().filter(|(process, _)| live.contains(process) && process.node != core.node());
     let losses = core.health.exchanges.sample(addresses.map(|(process, seen)| (process.node, seen.record.catalog)));
     let mut paths = core.health.paths.sample();
     for (node, percent) in losses {

@@ -1,5 +1,8 @@
 //! Probes the membership ports of the other nodes. Each probe has its own connection, so that it neither waits behind a
 //! snapshot nor delays Raft. The replication port is not timed, because its latency depends on the load.
+//!
+//! Probes are also the [heartbeat](crate::heartbeats) of the pairs between which Raft sends nothing. The node with the lower ID
+//! sends those.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,12 +20,19 @@ use warren_types::NodeId;
 
 use super::gauge::Gauge;
 use crate::clock;
+use crate::config::TICK;
 use crate::core::Core;
+use crate::heartbeats::{Carrier, MAX_PEERS};
 use crate::peers::Client;
 
 /// The interval between two probes of a node. In a larger cluster, it applies to this many healthy nodes together.
 const INTERVAL: Duration = Duration::from_millis(400);
 const NODES_PER_INTERVAL: u32 = 6;
+/// The interval of the node with the lower ID in a quiet cluster. Raft's heartbeats are small, so only this probe shows that
+/// large packets still arrive.
+const QUIET_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the other node, whose connection must be known to work when the quiet ends.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest timeout of a probe. A longer lease raises it.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The most that the scheduling delay of both ends adds to the timeout.
@@ -85,6 +95,7 @@ pub(super) async fn probe_all(core: Arc<Core>) {
         for (node, task) in tasks.extract_if(.., |node, _| !nodes.contains(node)) {
             task.abort();
             core.health.paths.forget(node);
+            core.heartbeats.forget(node);
         }
         for node in nodes {
             tasks
@@ -100,7 +111,7 @@ pub(super) async fn probe_all(core: Arc<Core>) {
 async fn follow(core: Arc<Core>, node: NodeId) {
     let paths = &core.health.paths;
     loop {
-        let Some(mut client) = core.peers.new_client(node) else {
+        let Some(mut client) = core.peers.probe_client(node) else {
             clock::tick(INTERVAL).await;
             continue;
         };
@@ -129,8 +140,31 @@ async fn time_until_failure(core: &Core, client: &mut Client, node: NodeId) -> P
         }
         let round_trip = paths.with_gauge(node, Gauge::end);
         let is_slow = round_trip.is_some_and(|time| time > core.config.timing.tolerance);
-        let peers = if is_slow { 1 } else { u32::try_from(paths.count()).unwrap_or(1) };
-        clock::tick(INTERVAL * peers.div_ceil(NODES_PER_INTERVAL).max(1)).await;
+        if is_slow {
+            clock::tick(INTERVAL).await;
+            continue;
+        }
+        core.heartbeats.record(node, Carrier::Probe);
+        let mut waited = Duration::ZERO;
+        while waited < interval(core, node) {
+            clock::tick(TICK).await;
+            waited += TICK;
+        }
+    }
+}
+
+/// The current interval between two probes of a node that responds promptly.
+fn interval(core: &Core, node: NodeId) -> Duration {
+    let peers = core.health.paths.count();
+    let has_lower_id = core.node() < node;
+    if has_lower_id && peers <= MAX_PEERS && !core.heartbeats.is_carried_by_raft(node) {
+        TICK
+    } else if !core.is_quiet() {
+        INTERVAL * u32::try_from(peers).unwrap_or(1).div_ceil(NODES_PER_INTERVAL).max(1)
+    } else if has_lower_id {
+        QUIET_INTERVAL
+    } else {
+        STANDBY_INTERVAL
     }
 }
 

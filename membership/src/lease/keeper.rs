@@ -25,7 +25,7 @@ pub(crate) async fn keep(core: Arc<Core>) {
     let mut lease_released = core.lease.watch_release();
     loop {
         // All nodes renew at the same tick, so that their requests share a round.
-        let next_tick = Instant::now() + (period - clock::since_tick(period));
+        let next_tick = clock::shared_tick(period).deadline();
         // A request that takes longer than the period continues beside the next one.
         let renewal = timeout_at(next_tick, tokio::spawn(renew(core.clone())));
         let pause = async {

@@ -12,11 +12,13 @@ use openraft::raft::{
 use openraft::{AnyError, BasicNode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use warren_types::NodeId;
 
 use super::TypeConfig;
 use crate::core::Core;
 use crate::forks::Call;
+use crate::heartbeats::Carrier;
 
 /// The retry delay for an unreachable node.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -73,7 +75,12 @@ impl RaftNetwork<TypeConfig> for Connection {
         if self.core.succession.is_giving_way() {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("this leader is giving way"))));
         }
-        self.call(Call::Append, &request).await
+        let began = Instant::now();
+        let response = self.call(Call::Append, &request).await?;
+        if began.elapsed() <= self.core.config.timing.tolerance {
+            self.core.heartbeats.record(self.target, Carrier::Append);
+        }
+        Ok(response)
     }
 
     async fn install_snapshot(

@@ -13,6 +13,9 @@ pub(crate) fn generate(seed: u64) -> History {
     let nodes = rng.one_of([3, 3, 5]);
     let mut steps = Vec::new();
     for _ in 0..EPISODES {
+        if rng.percent(30) {
+            steps.push(Step { action: Action::AwaitQuiet, wait: wait(&mut rng) });
+        }
         for _ in 0..rng.between(1, 4) {
             let action = fault(&mut rng, nodes);
             steps.push(Step { action, wait: wait(&mut rng) });

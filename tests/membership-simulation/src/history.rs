@@ -97,4 +97,8 @@ pub(crate) enum Action {
     Repair,
     /// Checks that the nodes which should work under the present faults do so.
     AwaitProgress,
+    /// Repairs all faults, and waits until the cluster is quiet (§6.15).
+    AwaitQuiet,
+    /// Checks for this time that all other nodes have lost these nodes, and no further one.
+    ExpectLost(Vec<HostId>, u64),
 }

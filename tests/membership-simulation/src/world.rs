@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use warren_history::Rng;
 
 use crate::history::{Action, Direction, History, Target};
@@ -136,6 +136,28 @@ impl World {
         self.await_condition(|world| world.machines.iter().find_map(|it| progress::lack_of_health(it, &world.machines)))
     }
 
+    fn await_quiet(&mut self) -> anyhow::Result<()> {
+        self.await_health()?;
+        self.await_condition(|world| {
+            let busy = world.machines.iter().filter_map(Machine::node).find(|node| !node.membership.is_quiet());
+            busy.map(|node| format!("node {} is not quiet", node.host))
+        })
+    }
+
+    fn expect_lost(&mut self, lost: &[HostId], time: Duration) -> anyhow::Result<()> {
+        let end = now() + time;
+        while now() <= end {
+            let observers = self.machines.iter().filter_map(Machine::node).filter(|node| !lost.contains(&node.host));
+            for node in observers {
+                let live = node.membership.live().borrow().len();
+                let expected = self.machines.len() - lost.len();
+                ensure!(live == expected, "node {} finds {live} nodes alive instead of {expected}", node.host);
+            }
+            self.pass(REVIEW_INTERVAL)?;
+        }
+        Ok(())
+    }
+
     fn hosts(&self, target: Target) -> Vec<HostId> {
         match target {
             Target::Node(host) => Vec::from_iter((host < self.machines.len()).then_some(host)),
@@ -154,6 +176,8 @@ impl World {
     fn act(&mut self, action: &Action) -> anyhow::Result<()> {
         match *action {
             Action::AwaitProgress => return self.await_work(progress::expected_to_work(&self.machines)),
+            Action::AwaitQuiet => return self.await_quiet(),
+            Action::ExpectLost(ref hosts, millis) => return self.expect_lost(hosts, Duration::from_millis(millis)),
             Action::HealNetwork => self.change_paths(Target::All, |path, _, _| *path = kernel::Path::default()),
             Action::Repair => {
                 self.act(&Action::HealNetwork)?;

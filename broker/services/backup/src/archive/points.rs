@@ -249,7 +249,7 @@ impl RestorePoints {
         let mut has_moved = true;
         loop {
             // Heads are collected more often than written, because a deleted queue takes its progress with it.
-            clock::tick(self.step()).await;
+            clock::shared_tick(self.step()).await;
             let now = cluster_time();
             let applied = *self.membership.applied().borrow();
             // The first time precedes the heads, and the second one accounts for queues that were just taken over.
@@ -311,7 +311,7 @@ impl RestorePoints {
         loop {
             // Only this process's memory has the jump until a round records it.
             tokio::select! {
-                () = clock::tick(self.round_period(started)) => {}
+                () = clock::shared_tick(self.round_period(started)) => {}
                 () = clock_jumped.notified() => {}
             }
             // By then, the reports of this interval have usually arrived.
@@ -385,7 +385,7 @@ impl RestorePoints {
             if verdict.window != previous_window {
                 saved.save(verdict.window).await;
             }
-            clock::tick(self.step()).await;
+            clock::shared_tick(self.step()).await;
         }
     }
 
