@@ -5,9 +5,11 @@
 //! otherwise. (`lag.rs`, `file_limit.rs`, `incidents.rs`, membership, the standby service and the watcher of the policy
 //! file have alarms that are reported with these, but do not hold back publishers.)
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -19,6 +21,8 @@ use warren_trust::Trust;
 
 /// How often memory and disk are measured.
 const LOOK: Duration = Duration::from_millis(500);
+/// How often the size of the memory is read. That takes several files, and it rarely changes.
+const RESIZE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Names of the alarms for measured resources.
 const MEMORY: &str = warren_membership::MEMORY_ALARM;
@@ -55,8 +59,14 @@ pub(super) async fn watch(
 ) {
     let mut reported: Vec<String> = Vec::new();
     let mut own: Vec<String> = Vec::new();
+    let mut total = memory("self");
+    let mut total_read_at = Instant::now();
     loop {
-        let mut resources = measure(&limits.borrow_and_update().clone(), &data);
+        if total_read_at.elapsed() >= RESIZE_INTERVAL || !own.is_empty() {
+            total = memory("self");
+            total_read_at = Instant::now();
+        }
+        let mut resources = measure_with(total, &limits.borrow_and_update().clone(), &data);
         // Freed memory must not block publishers.
         if resources.memory_used > resources.memory_limit {
             warren_allocator::purge();
@@ -89,7 +99,7 @@ pub(super) async fn watch(
         });
         tokio::select! {
             () = clock::tick(LOOK) => {}
-            Ok(()) = limits.changed() => {}
+            Ok(()) = limits.changed() => total = memory("self"),
         }
     }
 }
@@ -110,7 +120,11 @@ fn reason(membership: &Membership, own: &[String]) -> Option<Arc<str>> {
 }
 
 pub(super) fn measure(limits: &AlarmConfig, data: &Path) -> Resources {
-    let total = memory("self");
+    measure_with(memory("self"), limits, data)
+}
+
+/// `total` is the result of [`memory`].
+fn measure_with(total: Option<u64>, limits: &AlarmConfig, data: &Path) -> Resources {
     Resources {
         // A resource that cannot be measured raises no alarm.
         memory_used: resident().unwrap_or(0),
@@ -133,7 +147,11 @@ pub(super) fn alarms(resources: &Resources) -> Vec<String> {
 /// This process's resident memory in bytes, without mapped files. The kernel can evict those, and the program alone can
 /// exceed the watermark of a small node.
 pub(super) fn resident() -> Option<u64> {
-    let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
+    static STATISTICS: OnceLock<Option<File>> = OnceLock::new();
+    let statistics = STATISTICS.get_or_init(|| File::open("/proc/self/statm").ok()).as_ref()?;
+    let mut buffer = [0; 256];
+    let length = statistics.read_at(&mut buffer, 0).ok()?;
+    let pages = str::from_utf8(buffer.get(..length)?).ok()?;
     let mut fields = pages.split_ascii_whitespace().skip(1);
     let resident: u64 = fields.next()?.parse().ok()?;
     let mapped: u64 = fields.next()?.parse().ok()?;

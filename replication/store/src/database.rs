@@ -21,7 +21,7 @@ use crate::error::{StoreError, is_table_damage};
 use crate::identity::{self, ClusterId, FORMAT_4, FORMAT_5, FORMAT_6, Identity};
 use crate::logs::{Logs, load_extents};
 use crate::probe::DiskProbe;
-use crate::segments::{self, Reclaimer, Segments};
+use crate::segments::{self, Reclaimer, Segments, Waker};
 use crate::sweeper::Sweeper;
 use crate::vouched::SyncedSequence;
 use crate::watchdog::Watchdog;
@@ -187,6 +187,7 @@ fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> 
         reserve::restore(data, true)?;
     }
     let (sweeper, requests) = channel();
+    let (waker, wake_ups) = Waker::new();
     let is_format_4 = identity.format >= FORMAT_4;
     let logs = Arc::new(Logs {
         may_use_segments: (is_format_4 || segments.is_in_use()).into(),
@@ -199,13 +200,18 @@ fn try_open(data: &Path, original: &Path, options: &Options, rebuilds: bool) -> 
         vouched: Mutex::new(vouched),
         manifest: Mutex::new(manifest::Recorder::new(path)),
         sweeper,
+        reclaimer: waker,
         written: 0.into(),
         snapshots: 0.into(),
         data: data.to_owned(),
     });
     Ok(Arc::new(Database {
         lacks_segments: logs.segments.lacks_files(),
-        reclaimer: if options.maintains_segments { Reclaimer::start(Arc::clone(&logs))? } else { Reclaimer::STOPPED },
+        reclaimer: if options.maintains_segments {
+            Reclaimer::start(Arc::clone(&logs), wake_ups)?
+        } else {
+            Reclaimer::STOPPED
+        },
         sweeper: if options.sweeps {
             Sweeper::start(Arc::clone(&logs), requests, options.keeps_reserve)?
         } else {

@@ -21,7 +21,7 @@ use crate::error::{StoreError, is_shortage, is_table_damage};
 use crate::extent::Extent;
 use crate::keys::{CHECKPOINT, EPOCH, FIRST, RECEIVED, Stored, damaged, location_key, number};
 use crate::merged::MergedRow;
-use crate::segments::{Location, SegmentReader, Segments};
+use crate::segments::{Location, SegmentReader, Segments, Waker};
 use crate::view::View;
 use crate::vouched::SyncedSequence;
 use crate::writing::Writer;
@@ -44,6 +44,7 @@ pub(crate) struct Logs {
     pub(crate) vouched: Mutex<SyncedSequence>,
     pub(crate) manifest: Mutex<manifest::Recorder>,
     pub(crate) sweeper: Sender<sweeper::Request>,
+    pub(crate) reclaimer: Waker,
     /// The approximate bytes of all writes since the store was opened.
     pub(crate) written: AtomicU64,
     /// The number of [`crate::StoreSnapshot`]s that exist.

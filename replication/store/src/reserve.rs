@@ -27,7 +27,7 @@ pub struct DiskSpace {
     /// The size that the reserve has on this disk, in bytes.
     reserve: u64,
     /// Whether the reserve is allocated, and therefore not part of `free`.
-    has_reserve: bool,
+    pub(crate) has_reserve: bool,
 }
 
 impl DiskSpace {

@@ -127,6 +127,7 @@ impl Logs {
         self.apply(writer, builder, sync).inspect_err(|_| writer.has_failed = true)?;
         // Only now, because the sweeper examines the logs once for each value of this counter.
         self.written.fetch_add((bytes + writes.len() * PER_WRITE) as u64, Relaxed);
+        self.reclaimer.wake();
         Ok(())
     }
 

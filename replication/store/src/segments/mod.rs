@@ -42,7 +42,7 @@ use file::SegmentFile;
 pub(crate) use file::SegmentReader;
 pub(crate) use frame::{Active, replay};
 pub(crate) use location::{Location, fingerprint};
-pub(crate) use reclaim::Reclaimer;
+pub(crate) use reclaim::{Reclaimer, Waker};
 pub(crate) use usage::Usage;
 
 /// The minimum size of an entry in a segment, in bytes. Smaller entries are stored in RocksDB.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,8 @@ use crate::view::View;
 
 /// The minimum time between two passes.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The additional time between two passes while nothing is written.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Entries are moved only from a segment that has not shrunk for this long. A shrinking segment will probably be
 /// released soon.
 const STABLE: Duration = Duration::from_secs(2);
@@ -38,17 +40,41 @@ const MAX_MOVES: usize = 8;
 /// The number of bytes moved per commit, which blocks other commits.
 const MOVE_BYTES: usize = 1 << 20;
 
+/// Ends the thread's wait for a write.
+#[derive(Clone)]
+pub(crate) struct Waker(SyncSender<()>);
+
+impl Waker {
+    /// Also returns the receiver for [`Reclaimer::start`].
+    pub(crate) fn new() -> (Self, Receiver<()>) {
+        let (sender, receiver) = sync_channel(1);
+        (Self(sender), receiver)
+    }
+
+    pub(crate) fn wake(&self) {
+        // This fails if a wake-up is pending, or if there is no thread.
+        let _ = self.0.try_send(());
+    }
+}
+
 /// The handle of the thread.
 pub(crate) struct Reclaimer {
-    running: Option<(Sender<()>, JoinHandle<()>)>,
+    running: Option<Running>,
+}
+
+struct Running {
+    stop: Sender<()>,
+    waker: Waker,
+    thread: JoinHandle<()>,
 }
 
 impl Reclaimer {
     /// A handle without a thread.
     pub(crate) const STOPPED: Self = Self { running: None };
 
-    pub(crate) fn start(logs: Arc<Logs>) -> Result<Self, StoreError> {
+    pub(crate) fn start(logs: Arc<Logs>, wake_ups: Receiver<()>) -> Result<Self, StoreError> {
         let (stop, stopped) = channel();
+        let waker = logs.reclaimer.clone();
         let run = move || {
             let mut state = State {
                 logs: &logs,
@@ -62,16 +88,20 @@ impl Reclaimer {
                 if let Err(error) = state.pass() {
                     tracing::warn!(%error, "cannot reclaim disk space; trying again");
                     state.pause = STABLE;
+                } else if !state.has_work() {
+                    // A write and the timeout both lead to the next pass.
+                    let _ = wake_ups.recv_timeout(IDLE_INTERVAL);
                 }
             }
         };
-        let thread = warren_tasks::spawn_thread("reclaimer", run);
-        Ok(Self { running: Some((stop, thread.map_err(StoreError::file("reclaimer".as_ref()))?)) })
+        let thread = warren_tasks::spawn_thread("reclaimer", run).map_err(StoreError::file("reclaimer".as_ref()))?;
+        Ok(Self { running: Some(Running { stop, waker, thread }) })
     }
 
     pub(crate) fn stop(&mut self) {
-        if let Some((stop, thread)) = self.running.take() {
+        if let Some(Running { stop, waker, thread }) = self.running.take() {
             drop(stop);
+            waker.wake();
             if thread.join().is_err() {
                 tracing::warn!("the thread that frees segments has failed");
             }
@@ -98,6 +128,11 @@ struct State<'a> {
 }
 
 impl State<'_> {
+    /// Whether the next pass has work even if nothing is written.
+    fn has_work(&self) -> bool {
+        self.filling.is_some() || matches!(self.upgrade, Upgrade::Running(_))
+    }
+
     fn pass(&mut self) -> Result<(), StoreError> {
         let logs = self.logs;
         let began = Instant::now();

@@ -170,7 +170,7 @@ impl State<'_> {
             .store(space.is_some_and(|space| is_low || space.available() < logs.segments.size), Relaxed);
         let lacks_space = is_low || space.is_some_and(|space| space.free < tables.min(COMPACTION_ROOM));
         self.compactions.set(&logs.db, !lacks_space)?;
-        if self.keeps_reserve {
+        if self.keeps_reserve && space.is_some_and(|space| !space.has_reserve) {
             reserve::restore(&logs.data, false)?;
         }
         Ok(lacks_space)

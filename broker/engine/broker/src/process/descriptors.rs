@@ -25,8 +25,13 @@ pub fn limit() -> usize {
 /// The number of open descriptors, if the system reports it.
 #[must_use]
 pub fn open() -> Option<usize> {
+    const DIRECTORY: &str = "/proc/self/fd";
+    // Since Linux 6.2, the size of the directory is the number. Earlier kernels report 0.
+    if let Some(size) = std::fs::metadata(DIRECTORY).ok().map(|it| it.len()).filter(|size| *size > 0) {
+        return usize::try_from(size).ok();
+    }
     // One of them is the directory that is being read.
-    std::fs::read_dir("/proc/self/fd").ok().map(|open| open.count().saturating_sub(1))
+    std::fs::read_dir(DIRECTORY).ok().map(|open| open.count().saturating_sub(1))
 }
 
 /// The number of descriptors that each part of a node may have open. The remainder is for peers, links to other
