@@ -56,6 +56,7 @@ MANY = "--queues 60 --publishers 60 --consumers 60 --window 1 --prefetch 10 --si
 # Latency comes first, because the disk is still busy for a while after a run at full speed.
 LOADS = {
     "idle": Load("Idle, 10 queues", (IDLE,)),
+    "trickle": Load("20/s, 1 KiB, 10 queues", LATENCY, "--rate 20 --queues 10 --publishers 10 --consumers 10", is_spread=True),
     "steady": Load("2,000/s, 1 KiB", LATENCY, "--rate 2000"),
     "fifty": Load("1,000/s, 1 KiB, 50 queues", LATENCY, "--rate 1000 --queues 50 --publishers 50 --consumers 50", is_spread=True),
     "slow": Load("2,000/s, 1 KiB, 200 queues", LATENCY, "--rate 2000 --queues 200 --publishers 200 --consumers 200"),
@@ -161,8 +162,8 @@ def idle(broker: Broker) -> dict[str, float]:
         channel = connection.channel()
         for name in names:
             channel.queue_declare(name, durable=True, arguments={"x-queue-type": broker.queue_type} if broker.queue_type else {})
-    # Warren's queues fall asleep within two seconds.
-    time.sleep(3)
+    # Warren's queues fall asleep within two seconds, and its nodes become quiet five seconds after a late heartbeat.
+    time.sleep(7)
     begun = time.monotonic()
     before = cpu_seconds(broker.pids)
     time.sleep(5)
