@@ -87,6 +87,14 @@ impl Delays {
         }
     }
 
+    /// Records the latency of this node's disk, which counts like a pause. To be called only until the first renewal, which
+    /// needs a registration in the catalog, and so several writes.
+    pub(crate) fn synced(&self, latency: Duration) {
+        if latency > self.harmless {
+            self.observed.lock().delays.push_back((Instant::now(), latency - self.harmless));
+        }
+    }
+
     /// The allowance for this node's own observations.
     pub(crate) fn own_allowance(&self) -> Duration {
         self.allowance_within(MIN_MEMORY)

@@ -43,6 +43,12 @@ const IMPAIRED_DELAY: Duration = Duration::from_secs(1);
 /// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The time that the writes of an election take on a disk with this latency. Without a leader there are no leases, so no
+/// [allowance](crate::delays) covers them.
+pub(crate) fn time_for_writes(write_time: Duration) -> Duration {
+    WRITES_PER_ELECTION * write_time.min(MAX_TIMEOUT)
+}
+
 /// This node's view of the catalog's leader and voters at one instant.
 struct Observation {
     now: Instant,
@@ -60,7 +66,7 @@ struct Observation {
     last_contact: Instant,
     /// See [`crate::delays`].
     allowance: Duration,
-    /// How long a write to this node's disk takes. Without a leader, no lease shows that the disks are slow.
+    /// How long a write to this node's disk takes.
     write_time: Duration,
     /// Whether a voter has rejected this node because of its shorter log since the last poll.
     log_is_behind: bool,
@@ -143,12 +149,13 @@ impl ElectionTimer {
         }
         let last_led = self.led && observed.vote.1 == observed.me && observed.has_quorum;
         // A vote takes one round trip, and the allowance covers four.
-        let writes = WRITES_PER_ELECTION * observed.write_time.min(MAX_TIMEOUT);
+        let writes = time_for_writes(observed.write_time);
         let votes_due = self.voted + self.election_timeout() + observed.allowance / 4 + writes;
         let earliest = match observed.leader {
             Some(leader) => {
                 let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
-                let silent_at = observed.last_contact.max(self.awake) + self.silence + observed.allowance;
+                // Raft sends nothing while it writes, and the leader's disk may be as slow as this node's.
+                let silent_at = observed.last_contact.max(self.awake) + self.silence + observed.allowance + writes;
                 if leader == observed.me || !(gone || now >= silent_at) {
                     self.since = None;
                     self.elections = 0;

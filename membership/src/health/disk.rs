@@ -22,7 +22,8 @@ pub(super) async fn probe(core: Arc<Core>) {
     loop {
         clock::tick(PERIOD).await;
         let sequence = core.database.rocksdb().latest_sequence_number();
-        let is_alone = core.liveness.links().borrow().is_empty();
+        // After a restart, the catalog may be empty until it has a leader.
+        let is_alone = core.liveness.links().borrow().is_empty() && core.voters().len() <= 1;
         if is_alone {
             continue;
         }

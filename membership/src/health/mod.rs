@@ -193,6 +193,9 @@ pub(crate) async fn run(core: Arc<Core>) {
         // Set now, so that a pause during the observation makes the next one late.
         due = clock::tick(PERIOD).deadline();
         let own = measure(&core, gossip, scheduling);
+        if let Some(latency) = own.sync.filter(|_| core.lease.start().is_none()) {
+            core.delays.synced(latency);
+        }
         let before = core.health.latest();
         if is_news(&own, &published) {
             gossip.set_report(&own).await;

@@ -17,12 +17,13 @@ use warren_types::NodeId;
 
 use super::TypeConfig;
 use crate::core::Core;
+use crate::elections::time_for_writes;
 use crate::forks::Call;
 use crate::heartbeats::Carrier;
 
 /// The retry delay for an unreachable node.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The timeout of an append or a vote.
+/// The timeout of an append or a vote, without the receiver's writes.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for one chunk of a snapshot, including its fsync at the receiver.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,6 +50,14 @@ pub(crate) struct Connection {
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Connection {
+    /// The latency of the receiver's disk, as it reports it.
+    fn write_time(&self) -> Duration {
+        let Some(roster) = self.core.handles.roster() else { return Duration::ZERO };
+        let roster = roster.borrow();
+        let of_target = roster.iter().filter(|(process, _)| process.node == self.target);
+        of_target.filter_map(|(_, seen)| seen.report.sync).max().unwrap_or_default()
+    }
+
     async fn call<Q: Serialize, A: DeserializeOwned, E: std::error::Error>(
         &self,
         call: Call,
@@ -59,6 +68,7 @@ impl Connection {
         };
         let body = postcard::to_stdvec(request).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let timeout = if matches!(call, Call::Snapshot) { SNAPSHOT_TIMEOUT } else { TIMEOUT };
+        let timeout = timeout + time_for_writes(self.write_time());
         let response = self.core.delays.timeout(timeout, self.core.call(self.target, call, body)).await;
         let response = response.map_err(|elapsed| RPCError::Network(NetworkError::new(&elapsed)))?;
         let response = response.map_err(|status| unreachable(&status))?;
