@@ -126,7 +126,7 @@ pub fn until(moment: Moment) -> Duration {
 static PHASE: AtomicU64 = AtomicU64::new(0);
 
 /// Shifts this process's [ticks](tick) by an amount that depends on its node. A confirm needs all replicas, so it would be
-/// slowest if they all did their periodic work at once.
+/// slowest if they all did their periodic work at the same time.
 pub fn set_phase(node: NodeId) {
     // Whole milliseconds, which is the resolution of timers.
     PHASE.store(node.0 % micros(TICK) / 1_000 * 1_000, Relaxed);

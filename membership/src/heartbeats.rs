@@ -16,7 +16,7 @@ use warren_types::NodeId;
 use crate::config::TICK;
 
 /// The longest silence of a node whose heartbeat is not late.
-const MAX_SILENCE: Duration = TICK.saturating_add(Duration::from_millis(100));
+pub(crate) const MAX_SILENCE: Duration = TICK.saturating_add(Duration::from_millis(100));
 /// A node with more peers is never steady, because the number of pairs grows with the square of the cluster's size.
 pub(crate) const MAX_PEERS: usize = 6;
 
@@ -28,7 +28,7 @@ pub(crate) enum Carrier {
 }
 
 /// The last heartbeats of this node's pairs. The sender of a request records it when the response has arrived in time, and
-/// the receiver records it at once.
+/// the receiver records it on arrival.
 #[derive(Default)]
 pub(crate) struct Heartbeats(Mutex<BTreeMap<NodeId, Last>>);
 

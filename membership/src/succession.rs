@@ -21,6 +21,7 @@ use warren_types::NodeId;
 
 use crate::core::Core;
 use crate::elections::MARGIN;
+use crate::heartbeats;
 use crate::raft::machine::Catalog;
 
 /// How long a leader waits for its successor to have the whole log. Without it, the successor may lose the election.
@@ -80,7 +81,9 @@ impl Core {
         let mut changes = self.liveness.changes();
         let lease_end = self.liveness.last_leader_contact() + timing.raft_lease;
         let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
-        let max_silence = if self.liveness.live_process(leader).is_some() { silence } else { timing.raft_lease };
+        // A leader that has lost only its gossip may still be quiet, and then sends less often than the Raft lease needs.
+        let silence_if_lost = timing.raft_lease.max(heartbeats::MAX_SILENCE);
+        let max_silence = if self.liveness.live_process(leader).is_some() { silence } else { silence_if_lost };
         has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
     }
 

@@ -13,23 +13,29 @@ const MAX_INTERVAL: u32 = 10;
 /// The weight of the latest interval in the mean.
 const SMOOTHING: f64 = 1.0 / 64.0;
 /// The most rounds of a silence that count before gossip has resumed. The remaining ones let other nodes relay a heartbeat.
-const MAX_HEAD_START: u32 = SILENT_INTERVALS / 2;
+const MAX_HEAD_START: u32 = SILENT_INTERVALS / 3;
 
 /// The known processes, by any kind of identifier.
 pub(super) struct Detector<Id>(BTreeMap<Id, Pulse>);
 
-/// What is known about the heartbeats of one process.
+/// The heartbeats of one process.
 struct Pulse {
     heartbeat: u64,
     /// The rounds since the heartbeat has changed.
     silence: u32,
     /// The mean number of rounds between two changes. `None` while the process is not alive.
     mean_interval: Option<f64>,
+    /// Gossip has resumed, and the heartbeat has not changed since. The nodes of a quiet cluster know different values, so
+    /// the first change may be from before the silence.
+    is_outdated: bool,
 }
 
 impl Pulse {
     fn observe(&mut self, heartbeat: u64) {
         self.silence = self.silence.saturating_add(1);
+        if heartbeat != self.heartbeat && std::mem::take(&mut self.is_outdated) {
+            self.heartbeat = heartbeat;
+        }
         if heartbeat == self.heartbeat {
             self.mean_interval.take_if(|mean| f64::from(self.silence) >= (*mean * f64::from(SILENT_INTERVALS)).round());
             return;
@@ -63,7 +69,7 @@ impl<Id: Ord + Clone> Detector<Id> {
                     pulse.observe(heartbeat);
                     pulse
                 }
-                None => Pulse { heartbeat, silence: 0, mean_interval: None },
+                None => Pulse { heartbeat, silence: 0, mean_interval: None, is_outdated: false },
             };
             self.0.insert(id.clone(), pulse);
         }
@@ -73,6 +79,7 @@ impl<Id: Ord + Clone> Detector<Id> {
     pub(super) fn vouch_for(&mut self, id: &Id) {
         if let Some(pulse) = self.0.get_mut(id) {
             pulse.silence = 0;
+            pulse.is_outdated = false;
         }
     }
 
@@ -80,6 +87,7 @@ impl<Id: Ord + Clone> Detector<Id> {
     pub(super) fn resume(&mut self, id: &Id, silence: u32) {
         if let Some(pulse) = self.0.get_mut(id) {
             pulse.silence = silence.min(MAX_HEAD_START);
+            pulse.is_outdated = true;
         }
     }
 
@@ -165,6 +173,18 @@ mod tests {
     fn other_nodes_have_time_to_relay_a_heartbeat_when_gossip_resumes() {
         let mut detector = after([1, 2]);
         detector.resume(&PEER, 100);
-        assert_eq!(rounds_until_lost(&mut detector), 5);
+        assert_eq!(rounds_until_lost(&mut detector), 6);
+    }
+
+    #[test]
+    fn only_the_second_change_after_a_quiet_period_ends_a_silence() {
+        for (relayed, remaining) in [([5, 5], 4), ([5, 6], 10)] {
+            let mut detector = after([1, 2]);
+            detector.resume(&PEER, 3);
+            for heartbeat in relayed {
+                detector.observe([(&PEER, heartbeat)].into_iter());
+            }
+            assert_eq!(rounds_until_lost(&mut detector), remaining);
+        }
     }
 }
