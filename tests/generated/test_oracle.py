@@ -493,6 +493,13 @@ class Counts(OracleTest):
             story.ledger.deliveries.append(Delivery("p-1", "earlier", 95, verdict="ack", settled=95.1))
             self.expect(story, *rules)
 
+    def test_a_broken_session_of_the_final_reader_returns_its_messages(self) -> None:
+        for ready, rules in ((0, ["count"]), (1, [])):
+            story = Story().publish(1).read_late().deliver(1, "final-q", 97, redelivered=True).count(ready, acknowledged=1)
+            story.ledger.sessions.append(Session("earlier", "final-q", "node-1", 94, attached=94, ended=95.5, ending="broken"))
+            story.ledger.deliveries.append(Delivery("p-1", "earlier", 95, verdict="ack", settled=95.1))
+            self.expect(story, "disconnected", *rules)
+
     def test_a_queue_without_consumers_keeps_its_limit(self) -> None:
         for kind, rules in (("quorum", []), ("classic", ["length limit"])):
             story = Story({"x-max-length": 0, "x-overflow": "reject-publish"}, type=kind)

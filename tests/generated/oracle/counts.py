@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from tests.generated.ledger import NEVER, Census, Peak, Tally
-from tests.generated.oracle.history import Violation
+from tests.generated.ledger import NEVER, Census, Peak, Session, Tally
+from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.stays import Exit, Stay
 from tests.generated.plan import Queue, final_reader
@@ -31,6 +31,18 @@ def can_shrink(journeys: Journeys, queue: Queue) -> bool:
     return queue.name in history.shovels or any(it.message.ttl_ms is not None for it in journeys.stays[queue.name].values())
 
 
+def count_repeats(history: History, sessions: list[Session]) -> int:
+    """The redeliveries to these sessions of what an earlier, broken one had received."""
+    returned: set[str] = set()
+    repeats = 0
+    for session in sorted(sessions, key=lambda it: it.opened):
+        deliveries = history.by_session.get(session.id, [])
+        repeats += sum(it.redelivered and it.message in returned for it in deliveries)
+        if session.ending == "broken":
+            returned.update(it.message for it in deliveries)
+    return repeats
+
+
 def ready_counts(journeys: Journeys) -> Iterator[Violation]:
     """The final reader gets the messages that were reported as ready, and a queue without consumers has kept its length limit."""
     history = journeys.history
@@ -42,7 +54,7 @@ def ready_counts(journeys: Journeys) -> Iterator[Violation]:
         read = max(counts, default=0) if queue.type == "stream" else sum(counts)
         versions = history.rules(queue.name)
         has_shrunk = census.ready > read and not can_shrink(journeys, queue)
-        has_grown = census.ready < read and not can_grow(journeys, queue)
+        has_grown = census.ready < read - count_repeats(history, sessions) and not can_grow(journeys, queue)
         if (has_shrunk or has_grown) and not history.may_lose(queue.name, history.ledger.calm_from):
             yield Violation("count", f"{queue.name} reported {census.ready} ready messages, and then delivered {read}")
         if queue.type != "stream" and len(history.readers[queue.name]) == len(sessions) and queue.name not in history.shovels:
