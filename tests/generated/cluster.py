@@ -1,8 +1,10 @@
 """The nodes of a plan."""
 
+import contextlib
 import os
 import pathlib
 import shutil
+import socket
 from collections.abc import Callable
 
 from tests.generated import clocks, simulation
@@ -22,12 +24,24 @@ class PlannedCluster(LimitedCluster):
         # The kernel would reclaim a group's memory in real time.
         self.uses_groups &= not machines.is_simulated
         self.machines = machines
+        self.claims: list[socket.socket] = []
         free: set[int] = set()
         while len(free) < len(LISTENERS) * machines.nodes:
-            free.add(free_port())
+            # A simulation has its own network.
+            free.add(free_port() if machines.is_simulated else self.claim_port())
         self.ports = {node.name: {"amqp": node.port} | {name: free.pop() for name in LISTENERS} for node in self.nodes}
         # Further options for the next start of each node.
         self.overrides: dict[str, dict[str, str]] = {}
+
+    def claim_port(self) -> int:
+        """A free port that no concurrent run takes, even while its node is down. The claim is the name of an abstract socket."""
+        claim = socket.socket(socket.AF_UNIX)
+        self.claims.append(claim)
+        while True:
+            port = free_port()
+            with contextlib.suppress(OSError):
+                claim.bind(f"\0warren-generated-{port}")
+                return port
 
     def run(self, node: Node, **environment: str) -> None:
         environment |= {f"WARREN_{name.upper()}__LISTEN": f"127.0.0.1:{self.ports[node.name][name]}" for name in LISTENERS}

@@ -127,12 +127,14 @@ class Inspector:
         while True:
             self.cluster.check()
             self.update_truth()
+            # On a busy machine, one collection can outlast the deadline, although its first reports are from before.
+            is_last = time.monotonic() > deadline
             found = self.collect()
             self.violations += [Violation("alarm", f"{when}: {it}") for it in reports.false_alarms(self.truth, found)]
             errors = reports.disagreements(self.truth, found)
             if not errors:
                 return
-            if time.monotonic() > deadline or any(it.rule == "alarm" for it in self.violations):
+            if is_last or any(it.rule == "alarm" for it in self.violations):
                 self.violations += [Violation("report", f"{when}: {it}") for it in errors]
                 print(json.dumps(dataclasses.asdict(found)))
                 raise Failed(f"the reports are wrong {when}")
@@ -148,11 +150,12 @@ class Inspector:
         while True:
             has_had_consumers = queue.name in history.shovels or any(it.queue == queue.name for it in self.plan.consumers)
             backlog = reports.Backlog(history.rules(queue.name), queue.name in self.truth.paused, has_had_consumers)
+            is_last = time.monotonic() > deadline
             explanation = document(self.command("queues", "explain", queue.name), {})
             self.record_peaks(queue.name, explanation, MESSAGE_COLUMNS)
             errors = list(reports.explanation_errors(backlog, explanation))
             # A handover makes a queue unavailable for a moment.
-            if not errors or explanation.get("cause") != "unavailable" or time.monotonic() > deadline:
+            if not errors or explanation.get("cause") != "unavailable" or is_last:
                 self.violations += [Violation("explain", f"{queue.name}: {it}") for it in errors]
                 return
             time.sleep(0.4)

@@ -262,6 +262,12 @@ class Publishes(OracleTest):
             story.session("a", ended=ended, ending="broken")
             self.expect(story, *rules)
 
+    def test_a_consumer_timeout_may_fire_while_the_client_closes(self) -> None:
+        for broke, rules in ((6, []), (4.5, ["disconnected"])):
+            story = Story({"x-consumer-timeout": 5000})
+            story.session("a", ended=4, broke=broke, ending="broken")
+            self.expect(story, *rules)
+
 
 class Deliveries(OracleTest):
     def test_an_acknowledgement_is_final_unless_its_node_fails(self) -> None:
@@ -390,6 +396,12 @@ class Order(OracleTest):
             expired = Story(DEAD_LETTERS | {"x-message-ttl": 0}, consumers="").publish(1, 2)
             for story in (rejected, expired):
                 self.expect(story.deliver(first, "d", 5).deliver(second, "d", 6), *rules)
+
+    def test_a_message_from_a_clock_error_may_expire_after_later_ones(self) -> None:
+        for start, rules in ((0.5, []), (50, ["dead-letter order"])):
+            story = Story(DEAD_LETTERS | {"x-message-ttl": 0}, consumers="").publish(1, 12)
+            story.operate("wrong clocks", start, start + 1, clock_error=15)
+            self.expect(story.deliver(2, "d", 12.5).deliver(1, "d", 16), *rules)
 
     def test_a_group_has_one_message_out_at_a_time_and_in_order(self) -> None:
         def story() -> Story:

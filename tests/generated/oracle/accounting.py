@@ -82,7 +82,7 @@ def may_end_consumer(history: History, session: Session, broke: float) -> bool:
         return True
     if consumer.forwards_to and (history.may_refuse(consumer.forwards_to) or history.has_fault(session.opened, broke)):
         return True
-    return history.may_time_out(session, session.ended)
+    return history.may_time_out(session, broke)
 
 
 def may_have_timed_out(history: History, queue: str, session: Session, broke: float) -> bool:

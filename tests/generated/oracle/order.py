@@ -31,6 +31,9 @@ def death_lane(journeys: Journeys, message: Message, target: str) -> Hashable | 
         return (lane, deliveries[0].session) if is_in_order else None
     is_untouched = all(it.queue != source for it in history.plan.consumers) and source not in history.shovels
     reasons = {it.reason for it in stay.exits if target in it.targets}
+    # A postdated message expires late, and later ones on time (REPLICATION.md §6.12).
+    if "expired" in reasons and history.clock_gain(message.sent, message.answered):
+        return None
     return (lane, *reasons) if is_untouched and message.ttl_ms is None and len(reasons) == 1 else None
 
 
