@@ -20,6 +20,8 @@ pub(crate) const MAX_BYTES: u64 = 24 << 20;
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 const MAX_CHUNKS: usize = 256;
 const MAX_TABLES: usize = 128;
+/// More tables that are read ahead would evict each other before their use.
+const MAX_UNUSED_TABLES: usize = MAX_TABLES / 4;
 const MAX_KEYS: usize = 16_000;
 
 /// A queue's entries from one writer.
@@ -69,11 +71,22 @@ impl Slot {
     }
 }
 
+/// The blocks of an object. Concurrent readers share one request for them.
+pub(crate) type Table = OnceCell<Result<Arc<[Block]>, BucketError>>;
+
+struct CachedTable {
+    key: EntriesKey,
+    table: Arc<Table>,
+    /// Whether it was read ahead, and no reader has asked for it since.
+    is_unused: bool,
+}
+
 pub(crate) struct Cache {
     max_bytes: u64,
     /// By log and last entry.
     keys: BTreeMap<(Log, Index), EntriesKey>,
-    tables: VecDeque<(EntriesKey, Arc<[Block]>)>,
+    /// The newest one is first.
+    tables: VecDeque<CachedTable>,
     /// The least recently used one is first.
     slots: Vec<Slot>,
 }
@@ -98,13 +111,39 @@ impl Cache {
         }
     }
 
-    pub(crate) fn table(&self, key: &EntriesKey) -> Option<Arc<[Block]>> {
-        self.tables.iter().find(|(cached, _)| cached == key).map(|(_, table)| Arc::clone(table))
+    /// The table of an object, which is empty if it is new.
+    pub(crate) fn table(&mut self, key: EntriesKey) -> Arc<Table> {
+        let Some(cached) = self.tables.iter_mut().find(|cached| cached.key == key) else {
+            return self.add_table(key, false);
+        };
+        cached.is_unused = false;
+        Arc::clone(&cached.table)
     }
 
-    pub(crate) fn add_table(&mut self, key: EntriesKey, table: Arc<[Block]>) {
+    /// Adds empty tables for up to `count` listed objects that follow `after` and begin by `last`, and returns the new ones.
+    pub(crate) fn add_tables_ahead(
+        &mut self,
+        after: &EntriesKey,
+        last: Index,
+        count: usize,
+    ) -> Vec<(EntriesKey, Arc<Table>)> {
+        let log = Log::of(after);
+        let room = MAX_UNUSED_TABLES.saturating_sub(self.tables.iter().filter(|cached| cached.is_unused).count());
+        let later = self.keys.range((log, after.last.next())..=(log, Index(u64::MAX))).map(|(_, key)| *key);
+        let is_new = |key: &EntriesKey| key.first <= last && self.tables.iter().all(|cached| cached.key != *key);
+        let keys: Vec<EntriesKey> = later.take(count).filter(is_new).take(room).collect();
+        keys.into_iter().map(|key| (key, self.add_table(key, true))).collect()
+    }
+
+    fn add_table(&mut self, key: EntriesKey, is_unused: bool) -> Arc<Table> {
+        let table = Arc::default();
         self.tables.truncate(MAX_TABLES - 1);
-        self.tables.push_front((key, table));
+        self.tables.push_front(CachedTable { key, table: Arc::clone(&table), is_unused });
+        table
+    }
+
+    pub(crate) fn remove_table(&mut self, table: &Table) {
+        self.tables.retain(|cached| !std::ptr::eq(&*cached.table, table));
     }
 
     pub(crate) fn chunk(&self, log: Log, index: Index) -> Option<Arc<Chunk>> {

@@ -82,7 +82,7 @@ impl Bucket {
         )
     }
 
-    fn new(url: &str, backend: Backend, store: impl ObjectStore, memory: &Budget) -> Self {
+    pub(crate) fn new(url: &str, backend: Backend, store: impl ObjectStore, memory: &Budget) -> Self {
         let url = url.to_owned();
         let store = Box::new(store);
         Self(Arc::new(Inner {

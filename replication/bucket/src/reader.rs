@@ -10,7 +10,7 @@ use warren_memory::Pool;
 use warren_replication::archive::Run;
 use warren_types::{Index, QueueId};
 
-use crate::cache::{self, Cache, Chunk, Log};
+use crate::cache::{self, Cache, Chunk, Log, Table};
 use crate::object::{Block, take_entry};
 use crate::requests::PAGE;
 use crate::{Bucket, BucketError, EntriesKey, blocking, keys, message_index};
@@ -18,6 +18,8 @@ use crate::{Bucket, BucketError, EntriesKey, blocking, keys, message_index};
 /// The number of chunks of the largest size that fit into the cache.
 const CACHED_CHUNKS: u64 = 6;
 const READ_AHEAD_CHUNKS: usize = 3;
+/// A chunk can be fetched only after its object's header, so headers are read further ahead.
+const READ_AHEAD_HEADERS: usize = 2 * READ_AHEAD_CHUNKS;
 /// The limit for all fetches in progress, which the cache may have evicted. A larger entry is fetched alone.
 const MAX_FETCHING_BYTES: u32 = 16 << 20;
 /// The minimum that a fetch counts for, which limits the number of connections.
@@ -119,8 +121,21 @@ impl Bucket {
         if is_first_read && chunk.preceding > 0 {
             let read_ahead = self.clone().read_ahead(log, chunk.entries.end, last, chunk.preceding);
             tokio::spawn(warren_tasks::inherited(read_ahead));
+            if chunk.entries == (chunk.key.first..chunk.key.last.next()) {
+                self.read_headers_ahead(&chunk.key, last);
+            }
         }
         Ok(entries)
+    }
+
+    /// Starts to fetch the headers of the objects after a small one. A queue with a low rate has many such objects, and
+    /// each would otherwise cost its reader a round trip.
+    fn read_headers_ahead(&self, after: &EntriesKey, last: Index) {
+        let tables = self.0.reader.cache.lock().add_tables_ahead(after, last, READ_AHEAD_HEADERS);
+        for (key, table) in tables {
+            let bucket = self.clone();
+            tokio::spawn(warren_tasks::inherited(async move { bucket.blocks(key, &table).await.is_ok() }));
+        }
     }
 
     /// Tries each object that holds `first`. Objects overlap after a repeated upload.
@@ -186,7 +201,8 @@ impl Bucket {
     }
 
     async fn chunk_of(&self, key: EntriesKey, first: Index, bytes: u64) -> Result<Chunk, BucketError> {
-        let table = self.table(key).await?;
+        let table = self.0.reader.cache.lock().table(key);
+        let table = self.blocks(key, &table).await?;
         let rest = &table[table.partition_point(|block| block.entries.end <= first)..];
         let head = rest.first().ok_or_else(|| damaged(&key, first))?;
         let limit = head.bytes.start + bytes.min(self.0.reader.max_chunk_bytes).max(1);
@@ -205,14 +221,13 @@ impl Bucket {
         })
     }
 
-    async fn table(&self, key: EntriesKey) -> Result<Arc<[Block]>, BucketError> {
-        if let Some(table) = self.0.reader.cache.lock().table(&key) {
-            return Ok(table);
-        }
-        let header = self.header(&key).await?;
-        let table: Arc<[Block]> = Block::table(&key, &header).ok_or_else(|| damaged_header(&key))?.into();
-        self.0.reader.cache.lock().add_table(key, Arc::clone(&table));
-        Ok(table)
+    /// The blocks of an object. Concurrent callers share one request, and its error.
+    async fn blocks(&self, key: EntriesKey, table: &Table) -> Result<Arc<[Block]>, BucketError> {
+        let fetch = || async {
+            let header = self.header(&key).await?;
+            Block::table(&key, &header).map(Arc::from).ok_or_else(|| damaged_header(&key))
+        };
+        table.get_or_init(fetch).await.clone().inspect_err(|_| self.0.reader.cache.lock().remove_table(table))
     }
 
     /// Reads a header without verifying it.

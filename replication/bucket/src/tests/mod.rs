@@ -1,9 +1,13 @@
 mod s3;
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
+use object_store::memory::InMemory;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use tempfile::TempDir;
+use tokio::time::Instant;
 use warren_memory::Budget;
 use warren_message::Message;
 use warren_replication::archive::{ArchivedCheckpoint, Run, WriterId};
@@ -11,7 +15,7 @@ use warren_replication::record::{Entry, Layout};
 use warren_types::{Epoch, Index, Offset, Position, QueueId};
 
 use crate::BucketError::{Damaged, Missing, Unavailable};
-use crate::{Bucket, BucketError, BucketSettings, CheckpointKey, EntriesKey, ObjectBuilder, cache};
+use crate::{Backend, Bucket, BucketError, BucketSettings, CheckpointKey, EntriesKey, ObjectBuilder, cache};
 
 const QUEUE: QueueId = QueueId(7);
 const WRITER: WriterId = WriterId { cluster: 0xc1, nonce: 0xab };
@@ -110,6 +114,25 @@ async fn probes_are_small_and_sequential_reads_use_few_requests() {
     read(&bucket, 1..=2950, 16_000, 100_000).await.unwrap();
     let counters = bucket.counters();
     assert!(counters.gets < 50 && counters.lists <= 3 && counters.read_bytes < 50_000_000, "{counters:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_objects_take_two_requests_each_and_share_round_trips() {
+    const OBJECTS: u32 = 200;
+    let round_trip = Duration::from_millis(100);
+    let store =
+        ThrottledStore::new(InMemory::new(), ThrottleConfig { wait_get_per_call: round_trip, ..Default::default() });
+    let backend = Backend::Memory { is_reachable: Box::new(|| true) };
+    let bucket = Bucket::new("memory://", backend, store, &Budget::default());
+    let last = u64::from(OBJECTS);
+    for index in 1..=last {
+        upload(&bucket, index..=index, 1_000).await;
+    }
+    let gets = bucket.counters().gets;
+    let began = Instant::now();
+    read(&bucket, 1..=last, 1_000, usize::MAX).await.unwrap();
+    assert_eq!(bucket.counters().gets - gets, 2 * last);
+    assert!(began.elapsed() < round_trip * OBJECTS / 2, "{:?} of virtual time", began.elapsed());
 }
 
 #[tokio::test]

@@ -356,7 +356,10 @@ impl Run<'_> {
     /// Waits for the backups. If faults have made all of them fail, it takes another one.
     fn await_backups(&mut self) -> Result<(), DrillError> {
         let started = self.backups.len();
-        self.chaos.eventually("a complete backup", || {
+        // A backup reads the offloaded messages from the bucket.
+        let reading_time = self.archive.as_ref().map_or(Duration::ZERO, |archive| archive.reading_time());
+        let chaos = Chaos { timeout: self.chaos.timeout + reading_time, ..self.chaos.clone() };
+        chaos.eventually("a complete backup", || {
             if self.backups.iter_mut().any(|backup| matches!(backup.command.try_wait(), Ok(None))) {
                 return Ok(Err("one has not ended".to_owned()));
             }

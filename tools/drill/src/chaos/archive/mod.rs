@@ -176,6 +176,12 @@ impl Archive {
         keys.iter().try_for_each(|key| bucket.delete(key)).map_err(cannot_serve)
     }
 
+    /// The time that reading all objects may take on a busy machine. It grows with the duration of the run.
+    pub(super) fn reading_time(&self) -> Duration {
+        const PER_OBJECT: Duration = Duration::from_millis(100);
+        PER_OBJECT.saturating_mul(u32::try_from(self.bucket.lock().list("", "").count()).unwrap_or(u32::MAX))
+    }
+
     pub(super) fn check(&self) -> Result<(), DrillError> {
         match &self.bucket.lock().overwritten {
             Some(key) => Err(DrillError::Violation(format!("{key} was written with two contents"))),
