@@ -43,8 +43,8 @@ const IMPAIRED_DELAY: Duration = Duration::from_secs(1);
 /// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time that the writes of an election take on a disk with this latency. Without a leader there are no leases, so no
-/// [allowance](crate::delays) covers them.
+/// The time that the writes of an election take on a disk with this latency. Once a node has registered, its
+/// [allowance](crate::delays) learns of slow disks only from renewals of leases, and there are none without a leader.
 pub(crate) fn time_for_writes(write_time: Duration) -> Duration {
     WRITES_PER_ELECTION * write_time.min(MAX_TIMEOUT)
 }

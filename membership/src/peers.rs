@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 use warren_peer::catalog::catalog_client::CatalogClient;
 use warren_peer::catalog::{Header, Payload};
 use warren_store::ClusterId;
-use warren_trust::{TcpTimeouts, Trust, dialer_with};
+use warren_trust::{TcpTimeouts, Trust, coalescing_dialer};
 use warren_types::NodeId;
 
 use crate::delays::MAX_ALLOWANCE;
@@ -145,7 +145,7 @@ fn endpoint(address: &str) -> Option<Endpoint> {
 
 fn connect_to(endpoint: Endpoint, trust: &Trust, timeout: Duration) -> Client {
     let timeouts = TcpTimeouts { connect: timeout, unacknowledged: timeout.max(KEEP_ALIVE * 2) };
-    let dialer = dialer_with(trust, Some(timeouts));
+    let dialer = coalescing_dialer(trust, timeouts);
     let channel = endpoint.connect_timeout(timeout + MAX_ALLOWANCE).connect_with_connector_lazy(dialer);
     CatalogClient::new(channel).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE)
 }

@@ -126,7 +126,7 @@ pub(crate) async fn vote(core: &Arc<Core>, prepared: Prepared) -> Result<(), Mem
     }
     let server = tonic::transport::Server::builder()
         .add_service(Service::server(core.clone()))
-        .serve_with_incoming(warren_trust::connections(listener, core.config.trust.clone()));
+        .serve_with_incoming(warren_trust::coalescing_connections(listener, core.config.trust.clone()));
     warren_tasks::spawn("catalog-server", async move {
         if let Err(error) = server.await {
             tracing::error!(%error, "the catalog's listener failed");

@@ -147,8 +147,12 @@ pub(super) fn alarms(resources: &Resources) -> Vec<String> {
 /// This process's resident memory in bytes, without mapped files. The kernel can evict those, and the program alone can
 /// exceed the watermark of a small node.
 pub(super) fn resident() -> Option<u64> {
-    static STATISTICS: OnceLock<Option<File>> = OnceLock::new();
-    let statistics = STATISTICS.get_or_init(|| File::open("/proc/self/statm").ok()).as_ref()?;
+    static STATISTICS: OnceLock<File> = OnceLock::new();
+    // A failure is not remembered, because the process may only have run out of files for a moment.
+    if STATISTICS.get().is_none() {
+        let _ = STATISTICS.set(File::open("/proc/self/statm").ok()?);
+    }
+    let statistics = STATISTICS.get()?;
     let mut buffer = [0; 256];
     let length = statistics.read_at(&mut buffer, 0).ok()?;
     let pages = str::from_utf8(buffer.get(..length)?).ok()?;

@@ -12,7 +12,7 @@ use tonic::codegen::http::Uri;
 use tower::{Service, service_fn};
 
 use crate::stream::buffered;
-use crate::{AuthFailure, Stream, Trust, authority};
+use crate::{AuthFailure, Coalescing, Stream, Trust, authority};
 
 /// Timeouts for the responses of a peer's kernel, which do not depend on whether its process runs.
 #[derive(Clone, Copy, Debug)]
@@ -27,20 +27,28 @@ pub struct TcpTimeouts {
 pub fn dialer(
     trust: &Trust,
 ) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send> + Clone + Send + use<> {
-    dialer_with(trust, None)
+    dialer_with(trust, None, std::convert::identity)
 }
 
-/// Like [`dialer`], optionally with other timeouts than the kernel's defaults.
-pub fn dialer_with(
+/// Like [`dialer`], for frequent small calls, and with other timeouts than the kernel's defaults.
+pub fn coalescing_dialer(
+    trust: &Trust,
+    timeouts: TcpTimeouts,
+) -> impl Service<Uri, Response = TokioIo<Coalescing>, Error = io::Error, Future: Send> + Clone + Send + use<> {
+    dialer_with(trust, Some(timeouts), Coalescing::new)
+}
+
+fn dialer_with<S>(
     trust: &Trust,
     timeouts: Option<TcpTimeouts>,
-) -> impl Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future: Send> + Clone + Send + use<> {
+    wrap: fn(Stream) -> S,
+) -> impl Service<Uri, Response = TokioIo<S>, Error = io::Error, Future: Send> + Clone + Send + use<S> {
     let trust = trust.clone();
     service_fn(move |to: Uri| {
         let trust = trust.clone();
         async move {
             let address = to.authority().ok_or(io::ErrorKind::InvalidInput)?;
-            dial_with(address.as_str(), &trust, timeouts).await.map(TokioIo::new)
+            dial_with(address.as_str(), &trust, timeouts).await.map(wrap).map(TokioIo::new)
         }
     })
 }

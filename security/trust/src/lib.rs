@@ -3,6 +3,7 @@
 //! - `secret.rs`: the file, and the keys that are derived from it; `strength.rs`: recognizes weak secrets
 //! - `authority.rs`: the cluster's own certificate authority, whose key is one of them
 //! - `stream.rs`, `listener.rs`, `dialer.rs`: connections between nodes, by mutual TLS
+//! - `coalescing.rs`: joins the small writes of a gRPC call
 //! - `revocation.rs`: closes connections when their secret is removed
 //! - `datagrams.rs`: sealed datagrams, for gossip
 //! - `failures.rs`: logs failed authentications
@@ -14,6 +15,7 @@
 //! time, nodes with the secret also admit nodes without it.
 
 mod authority;
+mod coalescing;
 mod datagrams;
 mod dialer;
 mod failures;
@@ -32,10 +34,11 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use warren_tls::Changes;
 
+pub use coalescing::Coalescing;
 pub use datagrams::{Datagrams, Opened};
-pub use dialer::{BlockingStream, TcpTimeouts, dial, dialer, dialer_with, seal_blocking};
+pub use dialer::{BlockingStream, TcpTimeouts, coalescing_dialer, dial, dialer, seal_blocking};
 pub use failures::{AuthFailure, FailureLog};
-pub use listener::connections;
+pub use listener::{coalescing_connections, connections};
 pub use secret::{draw, write_secret};
 pub use stream::{Peer, Sealed, Stream};
 

@@ -11,10 +11,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::stream::buffered;
-use crate::{AuthFailure, Keys, Stream, Trust};
+use crate::{AuthFailure, Coalescing, Keys, Stream, Trust};
 
 /// How long to wait when the system has no sockets left.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -25,6 +26,14 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_HANDSHAKES: usize = 256;
 /// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
+
+/// Like [`connections`], for frequent small calls.
+pub fn coalescing_connections(
+    listener: TcpListener,
+    trust: Trust,
+) -> impl tokio_stream::Stream<Item = io::Result<Coalescing>> {
+    connections(listener, trust).map(|accepted| accepted.map(Coalescing::new))
+}
 
 /// Accepts connections from trusted nodes, with TCP_NODELAY, until the server stops. It retries when file descriptors
 /// run out, because an error would stop the server.

@@ -144,11 +144,9 @@ impl Driver {
 
     /// Runs until [`Mail::Stop`].
     pub(super) async fn run(mut self, mut mails: mpsc::UnboundedReceiver<Mail>) {
-        let [mut ticks, mut idle_ticks] = [TICK, Duration::from_micros(IDLE_TICK)].map(|period| {
-            let mut ticks = interval(period);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        });
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut idle_ticks = warren_membership::clock::ticks(Duration::from_micros(IDLE_TICK));
         let mut taken = Vec::with_capacity(MAX_MAIL_PER_TURN);
         let mut timer = pin!(sleep(Duration::ZERO));
         // The time that `timer` is set to.
