@@ -45,6 +45,8 @@ pub(crate) struct EntryBuilder {
     /// Whether the entry has a message from a publisher with no other publish in flight. That publisher may be blocked
     /// until the entry is committed.
     awaited: bool,
+    /// The message whose acknowledgement may wait for the next publish.
+    lingering: Option<Offset>,
 }
 
 impl EntryBuilder {
@@ -56,14 +58,32 @@ impl EntryBuilder {
     ///
     /// A small entry waits while an earlier entry is about to be committed (`follows`). Otherwise it pauses briefly,
     /// but only if all of its publishers have several publishes in flight, so publishers that await each confirm are
-    /// never delayed. An entry that has only acknowledgements always waits.
+    /// never delayed. An entry that has only acknowledgements always waits, and longer if it [lingers](Self::let_linger).
     pub(crate) fn should_wait(&mut self, now: Moment, follows: bool, pace: &Pace, settings: &Settings) -> bool {
-        let latest = self.waiting_since.get_or_insert(now).plus_micros(settings.gather_delay);
+        let mut latest = self.waiting_since.get_or_insert(now).plus_micros(settings.gather_delay);
+        if self.lingers() {
+            latest = latest.max(pace.next_publish_by);
+        }
         let small = self.bytes < settings.gather_bytes && !self.needs_turn_time();
         let follows = self.only_acknowledges() || small && follows;
         let pauses = !follows && small && !self.is_awaited();
         self.due = pauses.then(|| latest.min(pace.next())).filter(|due| *due > now);
         self.due.is_some() || follows && now < latest
+    }
+
+    /// Lets the entry wait for the next publish if it has nothing but the acknowledgement of this message.
+    pub(crate) fn let_linger(&mut self, acknowledged: Option<Offset>) {
+        self.lingering = acknowledged;
+    }
+
+    /// Only one acknowledgement lingers, so that a crash repeats at most one more message.
+    fn lingers(&self) -> bool {
+        match (self.lingering, self.records.as_slice()) {
+            (Some(Offset(offset)), [Record::Settle { reason: SettleReason::Acked, ranges }]) => {
+                *ranges == [(offset, offset)]
+            }
+            _ => false,
+        }
     }
 
     /// Whether a client may be blocked until this entry is committed.
@@ -276,7 +296,10 @@ impl EntryBuilder {
 /// The longest pause between entries, in microseconds.
 pub(crate) const MAX_PAUSE: u64 = 2_000;
 
-/// Measures how long entries take to be committed, one entry at a time.
+/// The longest time after a publish in which the next one is expected, in microseconds.
+pub(crate) const MAX_LINGER: u64 = 1_000_000;
+
+/// Measures how long entries take to be committed, one entry at a time, and how often they have messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Pace {
     /// The entry that is being measured, and when it was sealed.
@@ -285,12 +308,29 @@ pub(crate) struct Pace {
     latency: u64,
     /// When the last entry was sealed.
     sealed: Moment,
+    /// When the last entry with messages was sealed.
+    published: Option<Moment>,
+    /// Until when another entry with messages is likely.
+    next_publish_by: Moment,
 }
 
 impl Pace {
     pub(crate) fn sealed(&mut self, entry: Index, now: Moment) {
         self.measured.get_or_insert((entry, now));
         self.sealed = now;
+    }
+
+    /// Records an entry with messages, and expects the next one within twice the interval since the previous one. Nothing
+    /// waits in a queue with rare publishes, where the ticks of the wait would cost more than an entry.
+    pub(crate) fn published(&mut self, now: Moment) {
+        let interval = self.published.replace(now).map(|previous| now.micros_since(previous));
+        let wait = interval.filter(|interval| *interval < MAX_LINGER).map_or(0, |interval| 2 * interval);
+        self.next_publish_by = now.plus_micros(wait.min(MAX_LINGER));
+    }
+
+    /// Whether an entry with messages is likely to follow soon.
+    pub(crate) fn expects_publish(&self, now: Moment) -> bool {
+        now < self.next_publish_by
     }
 
     pub(crate) fn committed(&mut self, through: Index, now: Moment) {

@@ -289,6 +289,11 @@ impl Leader {
         }
     }
 
+    /// See [`crate::replica::Replica::let_linger`].
+    pub(crate) fn let_linger(&mut self, acknowledged: Option<Offset>) {
+        self.builder.let_linger(acknowledged);
+    }
+
     /// Ends a turn. The proposals become one entry, unless the entry should wait for more.
     pub(crate) fn seal(&mut self, state: &mut ReplicaState, now: Moment, out: &mut Vec<Action>) {
         let in_flight = state.queue_state.applied().index < state.log.last().index;
@@ -328,6 +333,9 @@ impl Leader {
         // Only batching uses the pace. Skipping it gives the model checker fewer states to distinguish.
         if state.settings.gather_bytes > 0 {
             self.pace.sealed(position.index, now);
+            if offsets > 0 {
+                self.pace.published(now);
+            }
         }
         self.append_times.push(position.index, now, state.mirror_timeout());
         for mirror in self.mirrors.values_mut() {
@@ -457,7 +465,7 @@ impl Leader {
         self.in_sync.on_tick(&state.settings, now, out);
         self.commit(state, now, out);
         for mirror in self.mirrors.values_mut() {
-            mirror.on_tick(state, now, out);
+            mirror.on_tick(state, now, self.pace.expects_publish(now), out);
         }
         self.review(state, now, out);
         Ok(())

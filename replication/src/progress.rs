@@ -474,13 +474,15 @@ impl Progress {
         }
     }
 
-    pub(crate) fn on_tick(&mut self, state: &ReplicaState, now: Moment, out: &mut Vec<Action>) {
+    /// Repeats what the mirror has not answered, and sends it the commit index unless the leader `expects_append`.
+    pub(crate) fn on_tick(&mut self, state: &ReplicaState, now: Moment, expects_append: bool, out: &mut Vec<Action>) {
         // A failed link is probed too, at a longer interval, so that the protocol recovers even if the driver does not
         // report the reconnection.
         let timeout = if self.linked { state.settings.resend } else { state.settings.mirror_timeout };
         let silent = now.micros_since(self.last_contact) >= timeout;
         // Wait briefly before sending the commit index on its own, because the next append would carry it.
-        let is_idle = self.linked && now.micros_since(self.last_contact) >= state.settings.resend / 4;
+        let is_idle =
+            self.linked && !expects_append && now.micros_since(self.last_contact) >= state.settings.resend / 4;
         if silent && !self.is_current(state.log.last().index) && !(self.linked && self.is_suspended(state)) {
             self.probe(state, now, out);
         } else if is_idle && self.sent_commit < state.queue_state.applied().index && self.phase == Phase::Streaming {

@@ -102,6 +102,14 @@ impl Replica {
         }
     }
 
+    /// On a leader: lets the next entry wait for the next publish, if it has nothing but the acknowledgement of this message
+    /// (§4.1). `None` ends such a wait. It applies from the next [`Self::seal`] on, until that entry is appended.
+    pub fn let_linger(&mut self, acknowledged: Option<Offset>) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.let_linger(acknowledged);
+        }
+    }
+
     /// Appends the proposals since the last entry as one entry, unless that should wait for more (§4.1). Call this once
     /// at the end of each turn.
     pub fn seal(&mut self, clock: Clock, out: &mut Vec<Action>) {

@@ -408,6 +408,8 @@ impl Running {
         // then may successors be told not to wait for it (§6.5).
         membership.give_up_lease();
         shards.catalog(Input::Lease(Moment(0)));
+        // Without a lease, a tick writes the acknowledgements that linger (§4.1).
+        shards.catalog(Input::Tick);
         shards.statuses().await;
         self.supervisor.enter(Phase::Ended);
         if is_healthy && tokio::time::timeout(HANDOVER_TIMEOUT, membership.shutdown()).await.is_err() {

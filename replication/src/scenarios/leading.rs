@@ -1,7 +1,7 @@
 //! The leader's commits, confirms and membership proposals (§4).
 
 use super::*;
-use crate::entry_builder::MAX_PAUSE;
+use crate::entry_builder::{MAX_LINGER, MAX_PAUSE};
 
 /// §4.1: acknowledgements wait briefly to share an fsync. Other proposals do not wait while no entry is in flight.
 #[test]
@@ -17,6 +17,63 @@ fn acknowledgements_wait_to_share_an_entry() {
     harness.now = harness.now.plus_micros(Settings::default().gather_delay);
     assert!(appended(&harness.seal()), "waited long enough");
     assert!(appended(&harness.propose(settle(Exit::Purged))), "a client waits for this one");
+}
+
+/// A leader with one mirror that has committed two messages, `interval` microseconds apart.
+fn after_two_publishes(interval: u64) -> Harness {
+    let mut leader = Harness::with(Recovery::empty(QueueId(1)), Settings::default());
+    leader.step(assigned(1, 1, process(A), &[A, B], 1));
+    leader.persist();
+    leader.durable(B, 1, 1);
+    for sequence in 1..=2 {
+        leader.now = leader.now.plus_micros(interval);
+        leader.propose(publish(sequence, sequence - 1, &[sequence]));
+        leader.persist();
+        assert_eq!(committed(&leader.durable(B, 1, sequence + 1)).len(), 1);
+    }
+    leader
+}
+
+/// The microseconds until a tick has an effect that `is_awaited` accepts, in steps of 10 ms.
+fn time_until(leader: &mut Harness, is_awaited: impl Fn(&Action) -> bool) -> u64 {
+    let began = leader.now;
+    while leader.now.micros_since(began) < 2 * MAX_LINGER {
+        leader.now = leader.now.plus_micros(10_000);
+        if leader.step(Event::Tick).iter().chain(&leader.seal()).any(&is_awaited) {
+            break;
+        }
+    }
+    leader.now.micros_since(began)
+}
+
+/// §4.1: one acknowledgement waits for as long as the next publish is likely.
+#[test]
+fn a_single_acknowledgement_lingers_for_twice_the_interval_of_publishes() {
+    for (interval, acknowledged, lingering, expected) in [
+        (200_000, vec![1], Some(1), 400_000),
+        (900_000, vec![1], Some(1), MAX_LINGER),
+        (MAX_LINGER, vec![1], Some(1), 10_000),
+        (200_000, vec![0, 1], Some(1), 10_000),
+        (200_000, vec![1], Some(0), 10_000),
+        (200_000, vec![1], None, 10_000),
+    ] {
+        let mut leader = after_two_publishes(interval);
+        let offsets = acknowledged.iter().copied().map(Offset).collect();
+        leader.propose(Proposal::Settle { offsets, exit: Exit::Acknowledged });
+        leader.replica.let_linger(lingering.map(Offset));
+        let waited = time_until(&mut leader, |action| matches!(action, Action::Write(_)));
+        assert_eq!(waited, expected, "{interval} {acknowledged:?} {lingering:?}");
+    }
+}
+
+/// §4.1: a mirror learns the commit index from the next entry, or from an empty append once no entry is likely.
+#[test]
+fn the_commit_index_waits_for_the_next_publish() {
+    for (interval, expected) in [(10_000, 130_000), (200_000, 400_000), (MAX_LINGER, 130_000)] {
+        let mut leader = after_two_publishes(interval);
+        assert_eq!(time_until(&mut leader, |action| matches!(action, Action::Send { .. })), expected, "{interval}");
+        assert!(leader.replica.is_quiet());
+    }
 }
 
 /// §4.1: proposals that arrive while an entry is in flight share the next entry, if the commit is expected soon.

@@ -54,6 +54,10 @@ impl LocalQueue {
             self.note_counters(turn);
         }
         if let (Some(leading), Some(copy)) = (&mut self.leading, &mut self.copy) {
+            if let LeaderSide::Queue(leader) = leading {
+                let keeps_leading = self.handover.is_none() && turn.cluster.leased();
+                copy.replica.let_linger(leader.may_linger().filter(|_| keeps_leading));
+            }
             copy.replica.seal(turn.cluster.clock(), turn.actions);
             if let LeaderSide::Queue(leader) = leading {
                 let traces = leader.sealed(copy.replica.last_awaited());

@@ -60,10 +60,13 @@ fn state_of(queue: &Queue<ConsumerKey>, offset: u64) -> MessageState {
     }
 }
 
-/// The oldest message, apart from those that wait for their delivery time and so are not late.
-fn oldest_late(queue: &Queue<ConsumerKey>, state: &QueueState) -> Option<u64> {
-    let undelayed = state.live().iter().flatten().take(MAX_COMPARED).find(|offset| !queue.is_delayed(*offset));
-    let returned = state.counts().next().map(|(offset, _)| offset.0);
+/// The oldest message, apart from those that wait for their delivery time and so are not late, and from one that
+/// is `settled` by an acknowledgement that may linger (§4.1).
+fn oldest_late(queue: &Queue<ConsumerKey>, state: &QueueState, settled: Option<Offset>) -> Option<u64> {
+    let is_unsettled = |offset: &u64| settled != Some(Offset(*offset));
+    let live = state.live().iter().flatten().take(MAX_COMPARED);
+    let undelayed = live.filter(is_unsettled).find(|offset| !queue.is_delayed(*offset));
+    let returned = state.counts().map(|(offset, _)| offset.0).find(is_unsettled);
     [undelayed, returned, queue.first_ready_from(0)].into_iter().flatten().min()
 }
 
@@ -89,7 +92,7 @@ impl Leader {
         };
         let returned = state.counts().take(MAX_COMPARED).map(|(offset, count)| (offset.0, count));
         Backlog {
-            oldest: oldest_late(queue, state).and_then(stored_at),
+            oldest: oldest_late(queue, state, self.retirement.last_settled()).and_then(stored_at),
             oldest_ready: queue.first_ready_from(0).and_then(stored_at),
             capacity: statistics.capacity,
             held: queue.held(),

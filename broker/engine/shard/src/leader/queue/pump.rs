@@ -23,7 +23,7 @@ use warren_queue_messages::{ConsumerKey, Delivery, ToEntry, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::step::PublishedBlock;
-use warren_types::{Index, NodeId, Process, SessionKind, mutate};
+use warren_types::{Index, NodeId, Offset, Process, SessionKind, mutate};
 
 use super::{Leader, Shared, Stage, dispatch};
 use crate::budget::Budget;
@@ -69,6 +69,11 @@ impl Leader {
             }
             _ => false,
         }
+    }
+
+    /// The message whose acknowledgement may wait for the next publish.
+    pub(crate) fn may_linger(&self) -> Option<Offset> {
+        self.retirement.may_linger(&self.shared)
     }
 
     /// Whether it has work that is limited per turn, which would slow down if turns skipped [`Self::pump`].

@@ -6,7 +6,7 @@ use std::ops::Range;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use warren_queue::{Capability, Cause, Leave, Reason};
-use warren_queue_messages::{Declined, ToEntry};
+use warren_queue_messages::{ConsumerKey, Declined, ToEntry};
 use warren_ranges::RangeSet;
 use warren_replication::exit::Exit;
 use warren_replication::message::SettleReason;
@@ -37,6 +37,8 @@ pub(super) struct Acks {
     recent_purges: Vec<Purge>,
     /// The number of messages that an unanswered purge has removed.
     purged: u64,
+    /// The last message that a client has settled, and the consumer or get that held it.
+    last_settled: Option<(Offset, ConsumerKey)>,
 }
 
 impl Acks {
@@ -87,7 +89,9 @@ impl Retirement {
         }
         let Shared { queue, common, .. } = shared;
         offsets.retain(|offset| {
-            let is_holder = queue.holder(offset.0).is_some_and(|holder| holder.key.process == from);
+            let holder = queue.holder(offset.0).map(|holder| holder.key);
+            let is_holder = holder.is_some_and(|key| key.process == from);
+            self.acks.last_settled = holder.map(|key| (*offset, key));
             let leave = queue.settle(offset.0);
             // An unknown message was settled before, and that is committed.
             let is_committed = leave == Leave::Unknown;
@@ -106,6 +110,20 @@ impl Retirement {
             self.acks.postponed.extend((!inherited.is_empty()).then_some((from, inherited, reason)));
         }
         propose_settle(from, offsets, reason, shared, log);
+    }
+
+    /// The last message that a client has settled. It stays in the log's state until that is committed.
+    pub(crate) fn last_settled(&self) -> Option<Offset> {
+        self.acks.last_settled.map(|(offset, _)| offset)
+    }
+
+    /// The message whose acknowledgement may wait for the next publish (§4.1), because nothing depends on its commit.
+    pub(crate) fn may_linger(&self, shared: &Shared) -> Option<Offset> {
+        let (offset, consumer) = self.acks.last_settled?;
+        // A ready message may await a change of the single active consumer, and a move needs the room below a length limit.
+        let is_awaited = shared.queue.has_ready() || shared.rules.drops_when_full();
+        // An application that has disconnected must not get the message again after a crash a moment later.
+        (!is_awaited && shared.queue.is_attached(&consumer)).then_some(offset)
     }
 
     /// Proposes the settles that waited until no earlier leader can deliver.
