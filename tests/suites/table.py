@@ -103,7 +103,7 @@ TEST = [
 # `make test-all` runs these too.
 FURTHER_TESTS = [
     cargo("format", "Formatting of the Rust code", "deploy/cargo.sh fmt --all --check", lane="first"),
-    Suite("runner", "The test runner and the installation of prerequisites", "python", [pytest("suites/test_*.py")], after=(), lane="first"),
+    Suite("runner", "The test runner, the installation of prerequisites, and the check of counts", "python", [pytest("suites/test_*.py", "versus/test_recorded.py")], after=(), lane="first"),
     cargo("doctests", "The examples in the API documentation", f"{CARGO_TEST} --doc --no-fail-fast"),
     cargo("lint", "Clippy and ruff; warnings are errors", CLIPPY, '"$PYTHON" -m ruff check', needs="python"),
     SPRING,
@@ -242,6 +242,8 @@ SOAK = [
           [python('generated/run.py --seeds "${SEEDS:-40}" --minutes "${MINUTES:-60}"')], in_slice={"SEEDS": "1"}),
     Suite("node-simulation", 'The same in virtual time, with faults of networks, disks and clocks (SEEDS=60, OPTIONS="--seed 1")',
           "build python", ['tests/generated/simulate.sh "$@"'], in_slice={"SEEDS": "1"}),
+    Suite("instruction-counts", "Instructions, allocations and system calls per message stay within their records (OPTIONS=--record)",
+          "python valgrind", [python("versus/instructions.py --only many --check")], lane="last"),
     Suite("soak-panics", "A panic in each supervised task and thread", "python", [pytest("resources/panics.py::EveryTask")]),
     Suite("soak-edges", "The edges of policies and queue arguments, and of each option alone (ONLY=replication selects options by prefix)", "python",
           [pytest("edges/policies.py", "edges/one_by_one.py")], in_slice={"ONLY": "replication"}),
@@ -316,7 +318,7 @@ SLICES = [
     ("soak-chaos", "archive-restores"),
     ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
     ("soak-joining", "soak-installers", "deny", "outbox-examples", "soak-starvation"),
-    ("kafka-drill", "mqtt-drill"),
+    ("kafka-drill", "mqtt-drill", "instruction-counts"),
     ("docs", "migration", "soak-panics"),
     ("partial-failures", "manifests", "differential"),
     ("soak-archive", "archive-capacity", "archive-chaos"),

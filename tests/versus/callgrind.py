@@ -9,12 +9,15 @@ from typing import NamedTuple
 
 INSTRUCTIONS = "Instructions"
 ALLOCATIONS = "Allocations"
+SYSTEM_CALLS = "System calls"
 # The events that each figure sums.
-EVENTS = {INSTRUCTIONS: ("Ir",), "System calls": ("sysCount",),
+EVENTS = {INSTRUCTIONS: ("Ir",), SYSTEM_CALLS: ("sysCount",),
           "L1 misses": ("I1mr", "D1mr", "D1mw"), "Last-level misses": ("ILmr", "DLmr", "DLmw")}
 # Rust allocates with jemalloc, and RocksDB with the C library.
 ALLOCATORS = {prefix + name for prefix in ("_rjem_", "")
               for name in ("malloc", "calloc", "realloc", "mallocx", "rallocx", "posix_memalign", "aligned_alloc", "memalign")}
+# Valgrind has no vDSO, so these functions make system calls only here. Without inlining, rustix reads the clock in `syscall2`.
+CLOCK_READERS = ("clock_gettime", "rustix::backend::arch::asm::syscall2")
 # Fixed sizes make the misses independent of the processor.
 CACHES = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=8388608,16,64"]
 # Callgrind counts `rep movsb` and `rep stosb` once per byte, so the C library must copy with vector instructions instead.
@@ -50,6 +53,13 @@ def total(profiles: list[Profile]) -> Profile:
     return result
 
 
+def discard(pid: int, directory: pathlib.Path) -> None:
+    """Resets all counts. This stalls the process as long as a dump does."""
+    control(pid, "dump")
+    for file in directory.glob("callgrind.*"):
+        file.unlink()
+
+
 def dump(pid: int, directory: pathlib.Path, keep_as: pathlib.Path | None) -> list[Profile]:
     """The profile of each thread since the command `zero`. The raw dumps are copied to `keep_as`.THREAD, and replace earlier ones."""
     control(pid, "dump")
@@ -72,6 +82,7 @@ def take(file: pathlib.Path) -> Profile:
     caller = ""
     callee = ""
     allocations = 0
+    clock_reads = 0
     for line in lines:
         key, _, value = line.partition("=")
         if key == "fn":
@@ -86,10 +97,14 @@ def take(file: pathlib.Path) -> Profile:
             name, *fields = line.split()
             header[name] = fields
         elif line and line[0] in "0123456789+-*":
-            functions[caller] += sum(map(int, line.split()[1:2]))
+            costs = dict(zip(header["events:"], line.split()[1:], strict=False))
+            functions[caller] += int(costs.get("Ir", 0))
+            if "sysCount" in costs and any(name in caller for name in CLOCK_READERS):
+                clock_reads += int(costs["sysCount"])
     # Callgrind omits trailing zeros.
     totals = dict.fromkeys(header["events:"], 0) | dict(zip(header["events:"], map(int, header["totals:"]), strict=False))
     if sum(functions.values()) != totals["Ir"]:
         raise ValueError("the costs of the functions do not add up to callgrind's total")
     figures = {name: float(sum(totals[it] for it in events)) for name, events in EVENTS.items() if events[0] in totals}
+    figures[SYSTEM_CALLS] -= clock_reads
     return Profile(figures | {ALLOCATIONS: allocations}, functions)
