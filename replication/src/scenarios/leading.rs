@@ -19,16 +19,18 @@ fn acknowledgements_wait_to_share_an_entry() {
     assert!(appended(&harness.propose(settle(Exit::Purged))), "a client waits for this one");
 }
 
-/// A leader with one mirror that has committed two messages, `interval` microseconds apart.
+/// A leader that has committed two messages, `interval` microseconds apart.
 fn after_two_publishes(interval: u64) -> Harness {
     let mut leader = Harness::with(Recovery::empty(QueueId(1)), Settings::default());
-    leader.step(assigned(1, 1, process(A), &[A, B], 1));
+    leader.step(assigned(1, 1, process(A), &[A, B, C], 1));
     leader.persist();
+    leader.durable(C, 1, 1);
     leader.durable(B, 1, 1);
     for sequence in 1..=2 {
         leader.now = leader.now.plus_micros(interval);
         leader.propose(publish(sequence, sequence - 1, &[sequence]));
         leader.persist();
+        leader.durable(C, 1, sequence + 1);
         assert_eq!(committed(&leader.durable(B, 1, sequence + 1)).len(), 1);
     }
     leader
