@@ -110,7 +110,8 @@ impl Leader {
         }
         retirement.propose_postponed(shared, log);
         if takeover.complete(shared, log) {
-            lifecycle.took_over(takeover.fence.silent(cluster), &shared.rules, cluster);
+            let silent = takeover.fence.silent(lifecycle.may_have_unlisted_consumers(shared), cluster);
+            lifecycle.took_over(silent, &shared.rules, cluster);
         }
         // The notes of a standby site's queue follow those of the active site until the site takes over.
         if !shared.rules.standby {

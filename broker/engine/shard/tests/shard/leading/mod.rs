@@ -317,6 +317,28 @@ fn a_queue_whose_last_consumer_died_with_its_node_deletes_itself() {
     assert!(matches!(node.requests.as_slice(), [CatalogRequest::DeleteUnused(_), ..]), "{:?}", node.requests);
 }
 
+/// §6.13: the log does not list the process of a single active consumer that has not received a message.
+#[test]
+fn a_new_leader_waits_for_a_silent_node_whose_consumer_is_no_recipient() {
+    let assigned = |epoch, predecessor| {
+        let rules = Rules { single_active: true, cluster_version: FORMAT_3, ..Rules::default() };
+        let mut info = crate::queue_info(ME, epoch, epoch + 1, &rules);
+        Arc::make_mut(&mut info.assignment).predecessor = predecessor;
+        Input::Queue(QueueInfo { auto_delete: true, ..info })
+    };
+    let is_deleted = |node: &Node| node.requests.iter().any(|it| matches!(it, CatalogRequest::DeleteUnused(_)));
+    let mut node = Node::new();
+    node.turn([assigned(1, None)]);
+    node.peer_consumes();
+    node.sync();
+    // The link to a frozen node stays up for a while.
+    node.turn([Input::Live([ME].into()), assigned(2, Some(PEER))]);
+    node.wait(crate::settings().absence_grace / 2);
+    assert!(!is_deleted(&node), "the consumer may still be connected");
+    node.wait(crate::settings().absence_grace);
+    assert!(is_deleted(&node));
+}
+
 #[test]
 fn a_restart_of_the_consumers_node_deletes_the_queue_immediately() {
     let mut node = Node::new();

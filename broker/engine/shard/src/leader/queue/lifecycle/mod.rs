@@ -73,7 +73,14 @@ impl Lifecycle {
         self.usage.inherit(state.notes().map(Notes::usage).unwrap_or_default(), is_continuous, rules, clock);
     }
 
-    /// The takeover is complete, although these recipients have not claimed. The last consumer may have left meanwhile, or
+    /// Whether the log's recipients may omit processes whose consumers must keep the queue. With a single active consumer, a
+    /// process is listed only once it gets messages. Otherwise the note may not have been committed, which matters if the
+    /// queue would now be deleted.
+    pub(super) fn may_have_unlisted_consumers(&self, shared: &Shared) -> bool {
+        shared.rules.single_active || self.usage.had_consumer() && shared.queue.consumer_count() == 0
+    }
+
+    /// The takeover is complete, although these processes have not claimed. The last consumer may have left meanwhile, or
     /// with the old leader's node.
     pub(super) fn took_over(&mut self, silent: Vec<Process>, rules: &Rules, cluster: &Cluster) {
         self.is_abandoned |= self.usage.had_consumer() && !self.is_noting_consumer();

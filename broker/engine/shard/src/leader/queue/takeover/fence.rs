@@ -89,10 +89,15 @@ impl Fence {
         self.silent.iter_mut().for_each(|silent| silent.retain(|other| *other != process));
     }
 
-    /// The processes that may have had consumers, and have not claimed. Without a note of recipients, those are all that
-    /// have gone missing.
-    pub(crate) fn silent(&self, cluster: &Cluster) -> Vec<Process> {
-        self.silent.clone().unwrap_or_else(|| cluster.left.keys().copied().filter(|it| cluster.is_gone(*it)).collect())
+    /// The processes that may have had consumers, and have not claimed. Those are the silent recipients, unless the log
+    /// lists none or the queue `may_have_unlisted` consumers, which any other process may have.
+    pub(crate) fn silent(&self, may_have_unlisted: bool, cluster: &Cluster) -> Vec<Process> {
+        let mut silent: BTreeSet<Process> = self.silent.iter().flatten().copied().collect();
+        if !self.first_epoch && (may_have_unlisted || self.silent.is_none()) {
+            let known = cluster.live.iter().chain(cluster.left.keys());
+            silent.extend(known.filter(|process| **process != cluster.me && !self.claimed.contains(process)));
+        }
+        silent.into_iter().collect()
     }
 
     /// Frees the set of claims, which an open queue does not need.
