@@ -270,6 +270,14 @@ class Publishes(OracleTest):
 
 
 class Deliveries(OracleTest):
+    def test_a_consumer_that_has_timed_out_may_read_a_delivery_after_its_successor(self) -> None:
+        for ending, rules in (("broken", []), ("closed", ["duplicate"])):
+            story = Story({"x-consumer-timeout": 5000}).publish(1)
+            story.session("a", ended=8, ending=ending)
+            story.session("b", opened=6, attached=6)
+            story.deliver(1, "b", 6.5, holds=1, redelivered=True).deliver(1, "a", 7, redelivered=True)
+            self.expect(story, *rules)
+
     def test_an_acknowledgement_is_final_unless_its_node_fails(self) -> None:
         def story(failed: str) -> Story:
             return Story().publish(1).deliver(1, "a", 2).operate("kill", 3, 4, nodes=[failed]).deliver(1, "b", 5, redelivered=True)
