@@ -1,7 +1,7 @@
 //! A consumer on another node stops answering, and one on this node takes over its messages.
 
-use warren_queue::Rules;
-use warren_queue_messages::{ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
+use warren_queue::{Priorities, Rules};
+use warren_queue_messages::{ConsumerKey, ConsumerSpec, QueueMessage, Standing, ToLeader};
 use warren_shard::step::{Input, ToChannel};
 use warren_types::{Epoch, Offset};
 
@@ -79,6 +79,21 @@ fn a_consumer_that_comes_back_in_time_stays_active() {
     assert_eq!(cluster.peer_sends(claim(vec![ConsumerSpec::new(remote())])), NONE);
     assert_eq!(cluster.pass(2 * crate::settings().lease_wait()), NONE);
     assert_eq!(cluster.0.status().unacked, 3);
+}
+
+/// A new leader handles claims only after it has examined the inherited messages, which it must do for their priorities.
+#[test]
+fn a_claim_in_time_keeps_the_active_consumer_although_the_takeover_is_slow() {
+    let rules = Rules { single_active: true, priorities: Priorities::UpTo(9), ..Rules::default() };
+    let mut cluster = Cluster::new(&rules);
+    cluster.0.turn([Input::Queue(crate::queue_info(ME, 2, 3, &rules))]);
+    let standing = Standing { attached: 1, activated: 2, turn: 0 };
+    let claim = claim(vec![ConsumerSpec { standing, ..ConsumerSpec::new(remote()) }]);
+    cluster.0.turn([Input::Peer { from: PEER, messages: vec![(QUEUE, QueueMessage::ToLeader(Epoch(2), claim))] }]);
+    // Only now is the inherited log committed.
+    assert_eq!(cluster.pass(crate::settings().reattach_grace + 1_000_000), NONE);
+    assert_eq!(cluster.pass(1_000_000), NONE);
+    assert_eq!(cluster.0.status().unacked, 2);
 }
 
 #[test]

@@ -110,7 +110,11 @@ impl Takeover {
 
     /// Opens the queue if all nodes have claimed or are too late. Returns whether it was opened by this call.
     pub(super) fn open_if_claimed(&self, shared: &mut Shared, cluster: &Cluster) -> bool {
-        let opens = !shared.queue.is_open() && self.fence.grace_over(cluster.now, &cluster.live, &cluster.boots);
+        // Claims wait until the inherited messages have been examined, which does not make them late.
+        let has_waiting_claims = || shared.common.waiting.iter().any(|(_, it)| matches!(it, ToLeader::Claim { .. }));
+        let opens = !shared.queue.is_open()
+            && self.fence.grace_over(cluster.now, &cluster.live, &cluster.boots)
+            && !has_waiting_claims();
         if opens {
             shared.queue.open();
         }
