@@ -54,7 +54,8 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     expect(&cluster, Node(1), "node decommission node-3", false, "needs 3 replicas, but only 2 remaining nodes");
     add_fourth_node(&cluster, &[]);
     assert!(cluster.await_output(Node(1), &["status"], "imbalance: replicas 100%, leaders 100%").status.success());
-    expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and 2 leaders to move");
+    // Further leaders trade places if the measured traffic is uneven, which depends on when the filling was sampled.
+    expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and ");
 
     // At this bandwidth, each node completes one read at most.
     expect(&cluster, Node(4), "queues rebalance --bandwidth 10 --timeout 2s", false, "the rebalance continues");
