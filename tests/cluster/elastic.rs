@@ -43,6 +43,17 @@ fn await_replicas(cluster: &Cluster, node: Node, expected: &[u64]) -> Value {
     })
 }
 
+/// Waits until the samples include all messages and no traffic. Uneven traffic would make further leaders trade places.
+fn await_no_traffic(cluster: &Cluster, node: Node) {
+    eventually("samples without traffic", || {
+        let view = cluster.json(node, "/api/balance")?;
+        let nodes = view["nodes"].as_array().unwrap();
+        let has_all_messages = nodes[0]["bytes"].as_u64().unwrap() >= MESSAGES * 1024;
+        let is_idle = nodes.iter().all(|node| node["rate"] == 0);
+        if has_all_messages && is_idle { Ok(()) } else { Err(view.to_string()) }
+    });
+}
+
 fn controller(cluster: &Cluster) -> Node {
     cluster.named(cluster.await_alive(Node(4), 4)["raft_leader"].as_str().unwrap())
 }
@@ -54,8 +65,8 @@ fn a_rebalance_outlives_the_controller_and_a_node_is_decommissioned() {
     expect(&cluster, Node(1), "node decommission node-3", false, "needs 3 replicas, but only 2 remaining nodes");
     add_fourth_node(&cluster, &[]);
     assert!(cluster.await_output(Node(1), &["status"], "imbalance: replicas 100%, leaders 100%").status.success());
-    // Further leaders trade places if the measured traffic is uneven, which depends on when the filling was sampled.
-    expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and ");
+    await_no_traffic(&cluster, Node(1));
+    expect(&cluster, Node(1), "queues rebalance --dry-run", true, "6 replicas and 2 leaders to move");
 
     // At this bandwidth, each node completes one read at most.
     expect(&cluster, Node(4), "queues rebalance --bandwidth 10 --timeout 2s", false, "the rebalance continues");
