@@ -1,6 +1,8 @@
 mod s3;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -133,6 +135,45 @@ async fn small_objects_take_two_requests_each_and_share_round_trips() {
     read(&bucket, 1..=last, 1_000, usize::MAX).await.unwrap();
     assert_eq!(bucket.counters().gets - gets, 2 * last);
     assert!(began.elapsed() < round_trip * OBJECTS / 2, "{:?} of virtual time", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_header_is_requested_again_after_an_outage() {
+    let is_up = Arc::new(AtomicBool::new(true));
+    let bucket = Bucket::in_memory_with({
+        let is_up = Arc::clone(&is_up);
+        move || is_up.load(Ordering::Relaxed)
+    });
+    for index in 1..=2 {
+        upload(&bucket, index..=index, 1).await;
+    }
+    // This lists both objects, so the next request is for the second header.
+    read(&bucket, 1..=1, 1, usize::MAX).await.unwrap();
+    let lists = bucket.counters().lists;
+    is_up.store(false, Ordering::Relaxed);
+    assert!(matches!(read(&bucket, 2..=2, 1, usize::MAX).await, Err(Unavailable(_))));
+    assert_eq!(bucket.counters().lists, lists);
+    is_up.store(true, Ordering::Relaxed);
+    read(&bucket, 2..=2, 1, usize::MAX).await.unwrap();
+}
+
+#[tokio::test]
+async fn headers_that_are_read_ahead_do_not_evict_each_other() {
+    let bucket = Bucket::in_memory();
+    let mut keys = Vec::new();
+    for index in 1..=300 {
+        keys.push(EntriesKey::parse(&upload(&bucket, index..=index, 1).await).unwrap());
+    }
+    let mut cache = cache::Cache::new(cache::MAX_BYTES);
+    cache.add_keys(&keys);
+    let mut ahead = Vec::new();
+    // The positions of 50 readers.
+    for key in keys.iter().step_by(6) {
+        ahead.extend(cache.add_tables_ahead(key, Index(300), 5));
+    }
+    assert!(ahead.len() > 5);
+    assert!(ahead.iter().all(|(key, table)| Arc::ptr_eq(&cache.table(*key), table)));
+    assert_eq!(cache.add_tables_ahead(&keys[294], Index(300), 5).len(), 5, "the used tables have made room");
 }
 
 #[tokio::test]

@@ -245,13 +245,14 @@ fn an_acknowledgement_lingers_only_while_its_consumer_is_attached() {
     assert_eq!(live(&node), 0);
 }
 
-/// §4.1: a lingering acknowledgement is not observable, and ends when a message is ready or the node stops.
+/// §4.1: a lingering acknowledgement is not observable. A ready message, a `drop-head` limit or a stop of the node ends it.
 #[test]
 fn an_acknowledgement_lingers_only_while_nothing_depends_on_it() {
     let live = |node: &Node| node.shard.replica(QUEUE).unwrap().queue_state().live().len();
-    let lingering = |prefetch, bodies: &[&'static [u8]]| {
+    let lingering = |rules: &Rules, bodies: &[&'static [u8]]| {
         let mut node = Node::new();
-        let spec = ConsumerSpec { prefetch, ..ConsumerSpec::new(key(1)) };
+        node.turn([Input::Queue(crate::queue_info(ME, 1, 2, rules))]);
+        let spec = ConsumerSpec { prefetch: 1, ..ConsumerSpec::new(key(1)) };
         node.request([Local::Consume { spec: Box::new(spec), cancel_on_failover: false }]);
         node.sync();
         node.publish(&[b"a"]);
@@ -262,9 +263,12 @@ fn an_acknowledgement_lingers_only_while_nothing_depends_on_it() {
         node.wait(100_000);
         node
     };
-    assert_eq!(live(&lingering(1, &[b"b", b"c", b"d"])), 2, "one message is ready");
+    let unlimited = Rules::default();
+    assert_eq!(live(&lingering(&unlimited, &[b"b", b"c", b"d"])), 2, "one message is ready");
+    let dropping = Rules { max_length: Some(10), ..Rules::default() };
+    assert_eq!(live(&lingering(&dropping, &[b"b"])), 0, "a move may need the room");
 
-    let mut node = lingering(1, &[b"b"]);
+    let mut node = lingering(&unlimited, &[b"b"]);
     assert_eq!(live(&node), 1);
     assert_eq!(node.status().backlog.oldest_age, None);
     node.turn([Input::Lease(Moment(0)), Input::Tick]);
