@@ -22,7 +22,7 @@ POLICY = $(if $(filter 1,$(NODES)),,--policy deploy/policy.toml)
 DEB ?= $(CARGO_TARGET_DIR)/debian
 DIST ?= $(CARGO_TARGET_DIR)/distribution
 
-.PHONY: help cluster build dist-build prerequisites deb dist test test-all suites
+.PHONY: help cluster build dist-build prerequisites deb dist images test test-all suites
 
 help: ## List the main targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -58,6 +58,10 @@ deb: dist-build ## Build the Debian packages (VERSION=0.6.0-1, DEB=output direct
 dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.6.0-1, DIST=output directory, PGO=0)
 	@deploy/prerequisites.sh deb
 	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
+
+images: ## Build both container images from a package, an archive or a binary (FROM=file, TAG=latest, ENGINE=podman)
+images: $(if $(FROM),,build)
+	@deploy/container/build.sh "$(or $(FROM),$(WARREN))" $(TAG)
 
 test: ## Run the main tests, or some suites (SUITE="kafka mqtt", FILTER=text, OPTIONS=arguments, JOBS=4, DRY_RUN=1)
 	@$(RUN) $(or $(SUITE),test)

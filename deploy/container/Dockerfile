@@ -5,11 +5,8 @@
 #
 # The second image replaces RabbitMQ's image in an existing setup: see docs/getting-started/drop-in.md.
 #
-# The build compiles Warren and RocksDB, which needs 5 GB of memory and can take over half an hour
-# on two cores. To reuse the binary from a Debian package (`make deb`) instead:
-#
-#   dpkg-deb --extract warren_*.deb /tmp/warren
-#   docker build --tag warren --file deploy/container/Dockerfile --build-context program=/tmp/warren .
+# The build compiles Warren and RocksDB, which needs 5 GB of memory and can take an hour on two cores.
+# build.sh instead takes the program from a package or a binary, and uses only the stages from `base` on.
 
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source

@@ -1,6 +1,6 @@
 # Adds TLS for all protocols to compose.yaml. Run in this directory:
 #
-#   docker compose --file compose.yaml --file compose.tls.yaml up --build --detach
+#   docker compose --file compose.yaml --file compose.tls.yaml up --detach
 #   docker compose cp node-1:/etc/warren-tls/ca.pem .
 #
 # Clients verify the nodes with ca.pem. Other containers use the standard TLS ports. On this

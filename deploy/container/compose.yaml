@@ -1,6 +1,9 @@
 # A three-node cluster on one machine, for evaluation:
 #
-#   docker compose --file deploy/container/compose.yaml up --build
+#   make images FROM=PACKAGE
+#   docker compose --file deploy/container/compose.yaml up
+#
+# If the image is missing, Compose compiles it, which can take an hour.
 #
 # Clients log in as guest. Other containers use the names node-1 to node-3 and the standard
 # ports. Clients on this machine use the published ports: 5672 to 5674 for AMQP, 9092 to 9094

@@ -14,7 +14,7 @@ from tests.support.cluster import WARREN, confirming, eventually
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PREFIX = f"warren-test-{secrets.token_hex(4)}"
-IMAGES = {target: f"{PREFIX}:{target}" for target in ("warren", "rabbitmq")}
+IMAGES = {"warren": f"warren:{PREFIX}", "rabbitmq": f"warren-rabbitmq:{PREFIX}"}
 BASE = "debian:bookworm-slim"
 TIMEOUT = 900
 
@@ -32,15 +32,11 @@ def docker(*words: str | pathlib.Path) -> str:
 def setUpModule():
     if not shutil.which("docker"):
         raise unittest.SkipTest("the images on Docker: `docker` is not installed")
-    for requirement in "info", "compose version", "buildx version", f"run --rm {BASE} true":
+    for requirement in "info", "compose version", f"run --rm {BASE} true":
         if attempt(*requirement.split()).returncode:
             raise unittest.SkipTest(f"the images on Docker: `docker {requirement}` fails")
-    with tempfile.TemporaryDirectory() as program:
-        subprocess.run(["install", "-D", WARREN, f"{program}/usr/bin/warren"], check=True)
-        for target, tag in IMAGES.items():
-            docker("buildx", "build", "--load", "--tag", tag, "--target", target, "--build-context", f"program={program}",
-                   "--file", ROOT / "deploy/container/Dockerfile", ROOT)
-            unittest.addModuleCleanup(docker, "image", "rm", tag)
+    unittest.addModuleCleanup(attempt, "image", "rm", *IMAGES.values())
+    subprocess.run(["env", "ENGINE=docker", ROOT / "deploy/container/build.sh", WARREN, PREFIX], timeout=TIMEOUT, check=True)
 
 
 def connect(container: str) -> pika.BlockingConnection:
