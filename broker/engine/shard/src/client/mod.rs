@@ -13,6 +13,7 @@ mod offset_map;
 mod publishers;
 mod queries;
 mod requests;
+mod resend_timer;
 mod sending;
 mod shares;
 mod withdrawal;
@@ -107,11 +108,6 @@ pub(crate) struct QueueClient {
     has_void_publishes: bool,
     /// A connected leader has our claim.
     attached: bool,
-    /// When the leader last answered, or publishes were last repeated.
-    last_activity: Moment,
-    /// Since when an answer has been missing, as of the last tick.
-    waiting_since: Option<Moment>,
-    resend_timeout: u64,
 }
 
 impl QueueClient {
@@ -200,17 +196,15 @@ impl QueueClient {
     /// Sends the claim to a newly connected leader, followed by all unanswered requests.
     pub(crate) fn attach(&mut self, node: NodeId, now: Moment, settings: &Settings) {
         self.detach();
-        self.attached(now, settings);
+        self.attached();
         self.await_reports(now);
         self.send_everything(node, settings);
     }
 
     /// A connected leader has the claim.
-    pub(crate) fn attached(&mut self, now: Moment, settings: &Settings) {
+    pub(crate) fn attached(&mut self) {
         self.attached = true;
-        self.last_activity = now;
-        self.waiting_since = None;
-        self.resend_timeout = settings.resend_after;
+        self.publishers.restart_resend_timers();
     }
 
     /// Whether there is more to do in this turn.
@@ -272,8 +266,6 @@ impl QueueClient {
         settings: &Settings,
         replies: &mut Replies,
     ) {
-        self.last_activity = now;
-        self.resend_timeout = settings.resend_after;
         // The leader confirms a message before it delivers it, and a connection that does both must see that order.
         if matches!(
             message,
@@ -389,17 +381,10 @@ impl QueueClient {
         if has_timed_out && self.is_held_up {
             self.drop_timed_out();
         }
-        if !self.is_waiting() {
-            self.waiting_since = None;
-            return;
-        }
-        let since = *self.waiting_since.get_or_insert(now).max(&mut self.last_activity);
-        if self.attached && now.micros_since(since) >= self.resend_timeout {
+        if self.attached && self.publishers.is_waiting() {
             // Only publishes are ever dropped, and only they may be sent twice over one link: a second claim would
             // revoke the deliveries in flight to this node.
-            self.last_activity = now;
-            self.resend_timeout = self.resend_timeout.saturating_mul(2).min(settings.resend_after * 16);
-            self.publishers.resend_all(settings, &mut self.out);
+            self.publishers.resend_unanswered(now, settings, &mut self.out);
         }
     }
 

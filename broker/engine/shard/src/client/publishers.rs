@@ -11,6 +11,7 @@ use warren_types::{Confirm, Moment, QueueId, Session, SessionKind};
 
 use super::Replies;
 use super::inspection::Unanswered;
+use super::resend_timer::ResendTimer;
 use crate::settings::Settings;
 use crate::step::{Refusal, ToChannel};
 
@@ -64,6 +65,7 @@ struct PublishingSession {
     answers: Answers,
     /// The sequence number from which the leader last requested a resend, and the time of that resend.
     again: Option<(u64, Moment)>,
+    resend_timer: ResendTimer,
 }
 
 impl PublishingSession {
@@ -197,6 +199,35 @@ impl Publishers {
                 publisher.resend(session, 0, settings, out);
             }
         }
+    }
+
+    /// Resends the publishes of the sessions that have had no answer for too long. `out` holds the messages that are
+    /// not sent yet.
+    pub(super) fn resend_unanswered(&mut self, now: Moment, settings: &Settings, out: &mut Vec<ToLeader>) {
+        // The time in a line says nothing about the leader, and a waiting publish will reveal a gap before it.
+        for message in out.iter() {
+            if let ToLeader::Publish { session, .. } = message
+                && let Some(publisher) = self.sessions.get_mut(session)
+            {
+                publisher.resend_timer = ResendTimer::default();
+            }
+        }
+        let mut due = Vec::new();
+        for (session, publisher) in &mut self.sessions {
+            let Some(oldest) = publisher.pending.front() else { continue };
+            if publisher.resend_timer.tick(oldest.sequence, now, settings) {
+                due.push(*session);
+            }
+        }
+        due.sort_unstable();
+        for session in due {
+            self.sessions[&session].resend(session, 0, settings, out);
+        }
+    }
+
+    /// Gives a newly connected leader the full time to answer.
+    pub(super) fn restart_resend_timers(&mut self) {
+        self.sessions.values_mut().for_each(|publisher| publisher.resend_timer = ResendTimer::default());
     }
 
     /// The leader lacks the publishes of this session from this sequence number on.

@@ -78,7 +78,8 @@ impl QueueClient {
         self.channels.end((connection, channel), |channel| _ = channel.queries.remove(&number));
         // A delivery was returned since and may not have arrived yet, so the barrier is repeated after it.
         if query.kind == QueryKind::Barrier && query.undeliverable != self.undeliverable {
-            return self.ask(self.last_activity, (connection, channel, request), QueryKind::Barrier);
+            // The numbers have begun, so they need no time.
+            return self.ask(Moment::default(), (connection, channel, request), QueryKind::Barrier);
         }
         self.just_answered.push((number, query));
         replies.push((connection, channel, event(request)));

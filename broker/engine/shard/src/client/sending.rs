@@ -21,11 +21,7 @@ impl QueueClient {
         let is_void = std::mem::take(&mut self.has_void_publishes);
         let pending = if is_void { 0 } else { self.publishers.pending_bytes() };
         self.pacing.settle(self.publishers.take_answered_bytes(), pending, lanes, cluster);
-        let was_held_up = std::mem::take(&mut self.is_held_up);
-        if was_held_up {
-            // The time in the line says nothing about the leader, so it must not cause a resend.
-            self.last_activity = cluster.now;
-        }
+        self.is_held_up = false;
         if self.ack_delay.defers(&self.out, self.held.len(), cluster.settings.window) && is_remote {
             return Vec::new();
         }

@@ -308,13 +308,13 @@ impl LocalQueue {
     }
 
     /// The client side, created when it is first needed.
-    fn client_or_new(&mut self, turn: &Turn<'_>) -> &mut QueueClient {
+    fn client_or_new(&mut self) -> &mut QueueClient {
         let attached = self.attached.is_some();
         self.client.get_or_insert_with(|| {
             let mut client = Sleeper::new(QueueClient::default());
             if attached {
                 // The leader already has the empty claim.
-                client.attached(turn.cluster.now, &turn.cluster.settings);
+                client.attached();
             }
             client
         })
@@ -333,7 +333,7 @@ impl LocalQueue {
                 return;
             }
         }
-        self.client_or_new(turn);
+        self.client_or_new();
         if let Some(client) = &mut self.client {
             client.request(turn.cluster.now, request, &self.rules);
         }
@@ -398,7 +398,7 @@ impl LocalQueue {
     fn entry_message_now(&mut self, message: ToEntry, turn: &mut Turn<'_>) {
         if matches!(message, ToEntry::Deliver { .. } | ToEntry::Got { .. }) {
             // If the consumer no longer exists, the client side returns the message.
-            self.client_or_new(turn);
+            self.client_or_new();
         }
         if let Some(client) = &mut self.client {
             let settings = &turn.cluster.settings;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_convert::view::origin;
 use warren_message::Message;
-use warren_queue::{FORMAT_3, Rules};
+use warren_queue::{FORMAT_3, Overflow, Rules};
 use warren_queue_messages::{Closing, ConsumerKey, ConsumerSpec, QueueMessage, ToLeader};
 use warren_replication::message::SettleReason;
 use warren_shard::Settings;
@@ -577,6 +577,32 @@ fn sessions_of_publishers_end_when_they_are_old_or_too_many() {
     node.now = node.now.plus_micros(settings.session_linger);
     assert_eq!(send(&mut node, &[2]), 4);
     assert_eq!(node.shard.replica(QUEUE).unwrap().queue_state().sessions().origins().count(), 1);
+}
+
+/// A new leader drops the publishes that it can neither decide nor hold. Its other answers say nothing about those.
+#[test]
+fn a_dropped_publish_is_resent_although_the_leader_answers_other_requests() {
+    let settings = Settings { early_bytes: 0, ..crate::settings() };
+    let resend_after = settings.resend_after;
+    let mut node = Node::with(settings);
+    node.peer_consumes();
+    node.publish(&[b"a"]);
+    let rules = Rules { max_length: Some(2), overflow: Overflow::RejectPublish, ..Rules::default() };
+    node.turn([Input::Queue(crate::queue_info(ME, 2, 2, &rules))]);
+    node.sync();
+    node.publish(&[b"b", b"c"]);
+    node.peer_claims(2);
+    node.sync();
+    let stored = |node: &Node| node.shard.replica(QUEUE).unwrap().queue_state().live().len();
+    assert_eq!(stored(&node), 1, "the publish was dropped");
+
+    for request in 0..4 {
+        let mut replies = node.request([count(request)]);
+        replies.append(&mut node.sync());
+        assert!(matches!(replies[..], [ToChannel::Counted { .. }]), "{replies:?}");
+        node.wait(resend_after / 3);
+    }
+    assert_eq!(stored(&node), 3);
 }
 
 /// Entry nodes repeat only publishes, so a consumer whose request was dropped would wait forever.
