@@ -11,7 +11,7 @@ from tests.generated.actions import Operator
 from tests.generated.clients import PROTOCOLS, base
 from tests.generated.cluster import PlannedCluster
 from tests.generated.inspector import Failed, Inspector
-from tests.generated.ledger import Census, Ledger, Sighting, Tally
+from tests.generated.ledger import NEVER, Census, Ledger, Sighting, Tally
 from tests.generated.oracle import accounting, counts, judge
 from tests.generated.oracle.history import History, Violation
 from tests.generated.oracle.journeys import Journeys
@@ -216,7 +216,7 @@ class Trial:
         for worker in self.final_readers:
             worker.start()
         self.await_attached(self.final_readers)
-        self.await_progress(self.is_empty, self.final_readers)
+        self.await_empty()
         self.await_stream_readers(censuses)
         for queue, census in zip(self.lasting, censuses, strict=True):
             row = self.row(queue)
@@ -228,6 +228,15 @@ class Trial:
         self.stop(self.final_readers)
         self.operator.await_truth("at the end")
         self.inspector.command("queues", "verify")
+
+    def await_empty(self) -> None:
+        """Dead letters can trickle into a full target that no final reader empties, which is progress too."""
+        deferred = NEVER
+        while not self.await_progress(self.is_empty, self.final_readers):
+            before = deferred
+            deferred = sum(self.row(queue)["messages_deferred"] for queue in self.lasting)
+            if not 0 < deferred < before:
+                return
 
     def await_stream_readers(self, censuses: list[Census]) -> None:
         """A stream's limits can excuse the loss of every message, so `is_empty` may not have waited for its reader."""
