@@ -35,8 +35,8 @@ pub struct Settings {
     pub review_delay: u64,
     /// An unconfirmed publish is nacked after this time (§4.5).
     pub confirm_timeout: u64,
-    /// If a session's oldest publish has had no answer for this long, its entry node repeats the session's unanswered
-    /// publishes. The time is doubled after each repetition.
+    /// If the leader answers neither a session's oldest publish nor an earlier one for this long, the entry node
+    /// repeats the session's unanswered publishes. The time is doubled after each repetition.
     pub resend_after: u64,
     /// The leader ends a session when its process has been gone for this long. Must be well above
     /// `confirm_timeout`, so that no client still waits for an old publish.

@@ -204,7 +204,7 @@ impl QueueClient {
     /// A connected leader has the claim.
     pub(crate) fn attached(&mut self) {
         self.attached = true;
-        self.publishers.restart_resend_timers();
+        self.publishers.reset_resend_timers();
     }
 
     /// Whether there is more to do in this turn.

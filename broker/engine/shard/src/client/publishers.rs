@@ -105,6 +105,8 @@ pub(super) struct Publishers {
     pending_bytes: usize,
     /// The size of the publishes that the leader has answered since [`Self::take_answered_bytes`].
     answered_bytes: usize,
+    /// When the oldest of the publishes arrived that the leader has answered since [`Self::resend_unanswered`].
+    oldest_answered: Option<Moment>,
     /// Sessions with answers in this turn.
     answered: Vec<Session>,
     /// Sessions that ended recently.
@@ -204,18 +206,25 @@ impl Publishers {
     /// Resends the publishes of the sessions that have had no answer for too long. `out` holds the messages that are
     /// not sent yet.
     pub(super) fn resend_unanswered(&mut self, now: Moment, settings: &Settings, out: &mut Vec<ToLeader>) {
-        // The time in a line says nothing about the leader, and a waiting publish will reveal a gap before it.
+        // The time before a publish is sent says nothing about the leader.
         for message in out.iter() {
-            if let ToLeader::Publish { session, .. } = message
+            if let ToLeader::Publish { session, messages, .. } = message
                 && let Some(publisher) = self.sessions.get_mut(session)
+                && let Some(((first, _), oldest)) = messages.first().zip(publisher.pending.front())
+                && *first <= oldest.sequence
             {
-                publisher.resend_timer = ResendTimer::default();
+                publisher.resend_timer.postpone();
             }
         }
+        let oldest_answered = self.oldest_answered.take();
         let mut due = Vec::new();
         for (session, publisher) in &mut self.sessions {
             let Some(oldest) = publisher.pending.front() else { continue };
-            if publisher.resend_timer.tick(oldest.sequence, now, settings) {
+            // A leader that answers earlier publishes may only be slow. Other traffic could hide a drop indefinitely.
+            if oldest_answered.is_some_and(|since| since <= oldest.since) {
+                publisher.resend_timer.reset();
+            }
+            if publisher.resend_timer.tick(now, settings) {
                 due.push(*session);
             }
         }
@@ -226,8 +235,8 @@ impl Publishers {
     }
 
     /// Gives a newly connected leader the full time to answer.
-    pub(super) fn restart_resend_timers(&mut self) {
-        self.sessions.values_mut().for_each(|publisher| publisher.resend_timer = ResendTimer::default());
+    pub(super) fn reset_resend_timers(&mut self) {
+        self.sessions.values_mut().for_each(|publisher| publisher.resend_timer.reset());
     }
 
     /// The leader lacks the publishes of this session from this sequence number on.
@@ -293,7 +302,9 @@ impl Publishers {
             bytes += publish.bytes;
             end += 1;
         }
-        pending.drain(start..end);
+        if let Some(Publish { since, .. }) = pending.drain(start..end).next() {
+            self.oldest_answered = Some(self.oldest_answered.map_or(since, |oldest| oldest.min(since)));
+        }
         self.pending_bytes -= bytes;
         self.answered_bytes += bytes;
         if self.answered.last() != Some(&session) {
@@ -345,6 +356,7 @@ impl Publishers {
             if publisher.pending.is_empty() {
                 // Each channel has a session in every queue that it publishes to, so idle ones must keep no capacity.
                 publisher.pending = VecDeque::new();
+                publisher.resend_timer.reset();
                 let is_idle = !over && session.kind == SessionKind::Client;
                 self.idle = self.idle + usize::from(is_idle) - usize::from(publisher.is_idle);
                 publisher.is_idle = is_idle;

@@ -1,5 +1,4 @@
-//! Decides when a session resends its publishes (§4.8). A leader may drop them without a reply while it serves other
-//! sessions and consumers, so only progress of the session itself postpones the resend.
+//! Decides when a session resends its unanswered publishes (§4.8).
 
 use serde::{Deserialize, Serialize};
 use warren_types::Moment;
@@ -9,24 +8,30 @@ use crate::settings::Settings;
 /// The timeout doubles this many times at most.
 const MAX_DOUBLINGS: u8 = 4;
 
-/// The default timer starts at the next tick.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ResendTimer {
-    /// The sequence number of the session's oldest unanswered publish at the last tick.
-    oldest: Option<u64>,
-    since: Moment,
+    /// `None` until the next tick.
+    since: Option<Moment>,
     doublings: u8,
 }
 
 impl ResendTimer {
-    /// Returns whether the session must resend now, given the sequence number of its oldest unanswered publish.
-    pub(super) fn tick(&mut self, oldest: u64, now: Moment, settings: &Settings) -> bool {
-        if self.oldest != Some(oldest) {
-            *self = Self { oldest: Some(oldest), since: now, doublings: 0 };
-        }
-        let is_due = now.micros_since(self.since) >= settings.resend_after << self.doublings;
+    /// Begins again at the next tick, with the shortest timeout.
+    pub(super) fn reset(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Begins again at the next tick, with the same timeout.
+    pub(super) fn postpone(&mut self) {
+        self.since = None;
+    }
+
+    /// Returns whether the session must resend now.
+    pub(super) fn tick(&mut self, now: Moment, settings: &Settings) -> bool {
+        let since = *self.since.get_or_insert(now);
+        let is_due = now.micros_since(since) >= settings.resend_after << self.doublings;
         if is_due {
-            self.since = now;
+            self.since = Some(now);
             self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
         }
         is_due
