@@ -1,5 +1,7 @@
 //! The client side of a queue that another node leads.
 
+mod resends;
+
 use bytes::Bytes;
 use warren_message::Message;
 use warren_queue_messages::{
