@@ -3,6 +3,7 @@
 
 mod archive;
 mod invariants;
+mod lease;
 mod links;
 mod memory;
 mod partitions;
@@ -13,7 +14,6 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 use warren_message::RemoteQueue;
-use warren_queue_messages::QueueMessage;
 use warren_replication::replica::{Replica, StoredLog};
 use warren_replication::step::{Action, Event};
 use warren_types::{Clock, Moment, NodeId, Offset, Process, QueueId};
@@ -21,7 +21,7 @@ use warren_types::{Clock, Moment, NodeId, Offset, Process, QueueId};
 use crate::budget::Budget;
 use crate::client::{ClientRequest, QueueClient};
 use crate::cluster::Cluster;
-use crate::local_queue::{LocalQueue, Reads, Turn, needs_lease};
+use crate::local_queue::{LocalQueue, Reads, Turn};
 use crate::partitioned::Partitioned;
 use crate::settings::Settings;
 use crate::standby::Contents;
@@ -282,50 +282,6 @@ impl Shard {
     #[must_use]
     pub fn has_work(&self) -> bool {
         self.has_partition_requests() || self.budget.lanes.ready(&self.cluster).is_some()
-    }
-
-    /// Removes everything that needs a lease from the effects of a turn, because the lease expired before they were
-    /// sent (§6.7). Messages for peers are sent once the node has a lease again and still leads. Deliveries to this
-    /// node's clients wait for the next lease too, or return to their queue.
-    pub fn lease_lost(&mut self, now: Moment, effects: &mut Effects) {
-        self.cluster.lease = now.min(self.cluster.lease);
-        for (to, queue, message) in std::mem::take(&mut effects.messages) {
-            match message {
-                QueueMessage::ToEntry(_, message) if needs_lease(&message) => {
-                    let Some(local) = self.queues.get_mut(&queue) else { continue };
-                    local.hold_back(to, message);
-                    touch(local, queue, &mut self.touched);
-                }
-                message => effects.messages.push((to, queue, message)),
-            }
-        }
-        let all = self.queues();
-        effects.replies.retain(|(_, _, reply)| {
-            let candidates = match reply {
-                ToChannel::Deliver { queue, .. } | ToChannel::Got { queue, .. } => std::slice::from_ref(queue),
-                ToChannel::Purged { .. } | ToChannel::Counted { .. } => all.as_slice(),
-                _ => return true,
-            };
-            for queue in candidates {
-                let Some(local) = self.queues.get_mut(queue) else { continue };
-                if local.withdraw(reply, self.cluster.me) {
-                    touch(local, *queue, &mut self.touched);
-                    // The queue may have become partitioned later in the turn.
-                    self.partitioned.entry(*queue).and_modify(|partitioned| partitioned.withdrawn(0, reply));
-                    return false;
-                }
-            }
-            true
-        });
-        self.unmerged.retain(|(partition, (_, _, reply))| {
-            let Some(local) = self.queues.get_mut(partition) else { return true };
-            let is_withdrawn = local.withdraw(reply, self.cluster.me);
-            if is_withdrawn {
-                touch(local, *partition, &mut self.touched);
-            }
-            !is_withdrawn
-        });
-        effects.leased = false;
     }
 
     fn input(&mut self, input: Input, effects: &mut Effects) {

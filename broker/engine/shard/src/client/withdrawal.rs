@@ -38,6 +38,14 @@ impl QueueClient {
         Some(ToEntry::Deliver { deliveries: vec![delivery], floor })
     }
 
+    /// Returns a report on a share to be handled again, after the undone deliveries that have used the share. `None` if
+    /// the reply is something else.
+    pub(crate) fn undo_report(&self, reply: &ToChannel) -> Option<ToEntry> {
+        let ToChannel::Demand { consumer, limit, has_backlog } = *reply else { return None };
+        let consumer = self.consumers.get(&consumer)?.spec.key;
+        Some(ToEntry::Demand { consumer, limit, has_backlog })
+    }
+
     /// Withdraws a reply: its message is returned, or its query is repeated. Returns false if the reply needs no lease or is
     /// not this queue's.
     pub(crate) fn withdraw_reply(&mut self, reply: &ToChannel, is_remote: bool) -> bool {

@@ -208,13 +208,19 @@ impl LocalQueue {
         self.client.as_deref()
     }
 
-    /// See [`QueueClient::undo_delivery`] and [`QueueClient::withdraw_reply`].
+    /// See [`QueueClient::undo_delivery`], [`QueueClient::undo_report`] and [`QueueClient::withdraw_reply`].
     pub(crate) fn withdraw(&mut self, reply: &ToChannel, me: Process) -> bool {
         let Some(client) = self.client.as_deref_mut() else { return false };
         // Behind a waiting publish, a request reaches a local leader as late as a remote one.
         let is_remote = self.attached.is_some_and(|(_, leader)| leader != me) || client.is_held_up();
         if is_remote && let Some(delivery) = client.undo_delivery(reply) {
             self.parked.push_back(delivery);
+            return true;
+        }
+        if !self.parked.is_empty()
+            && let Some(report) = client.undo_report(reply)
+        {
+            self.parked.push_back(report);
             return true;
         }
         client.withdraw_reply(reply, is_remote)
@@ -443,7 +449,10 @@ impl LocalQueue {
         self.release_retained(turn);
         self.step(Event::Tick, turn);
         if let Some(client) = &mut self.client {
-            client.time_out_reports(turn.cluster.now, &mut turn.effects.replies);
+            // A report would free a share that the parked deliveries still use.
+            if self.parked.is_empty() {
+                client.time_out_reports(turn.cluster.now, &mut turn.effects.replies);
+            }
             client.tick(turn.cluster.now, &turn.cluster.settings);
         }
     }

@@ -43,6 +43,13 @@ impl Shard {
         let Some(partitioned) = self.partitioned.get_mut(&queue.base()) else {
             return self.client_request(queue, ClientRequest::Local(local), effects);
         };
+        // A partition has already cancelled the consumer and requeued its messages. The merge must still find the
+        // consumer, to do the same in the other partitions and to inform the channel.
+        if let Local::Cancel(key) = &local
+            && self.unmerged.iter().any(|(_, (.., event))| *event == ToChannel::Cancelled { consumer: key.number })
+        {
+            return;
+        }
         let now = self.cluster.now;
         let settings = &self.cluster.settings;
         let requests = &mut self.to_partitions;

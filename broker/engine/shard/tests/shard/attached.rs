@@ -1,5 +1,6 @@
 //! The client side of a queue that another node leads.
 
+mod partitions;
 mod resends;
 
 use bytes::Bytes;
@@ -198,6 +199,32 @@ fn a_delivery_whose_lease_expires_is_not_overtaken_by_those_in_flight() {
     let offset = |reply| if let ToChannel::Deliver { offset, .. } = reply { offset.0 } else { panic!("{reply:?}") };
     let (_, replies) = both(&mut shard, [Input::Lease(Moment(u64::MAX)), Input::Tick]);
     assert_eq!(replies.into_iter().map(offset).collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+/// The channel would give the share to another consumer, although the delivery still uses it.
+#[test]
+fn a_report_does_not_overtake_a_delivery_whose_lease_expires() {
+    let report = ToEntry::Demand { consumer: key(1), limit: 0, has_backlog: true };
+    for has_leader_reported in [true, false] {
+        let mut shard = node(&[1]);
+        turn(&mut shard, [Input::Local(QUEUE, Local::Share(key(1), Some(Share { limit: 0, is_contended: true })))]);
+        let mut effects = Effects::default();
+        let inputs = [delivered_offset(0)].into_iter().chain(has_leader_reported.then(|| from_leader(report.clone())));
+        shard.turn(Clock { now: Moment(1_000_000), wall: 1_000 }, inputs, &mut effects);
+        shard.lease_lost(Moment(1_000_000), &mut effects);
+        assert_eq!(effects.replies, []);
+
+        // By now, the report has timed out.
+        let later = Clock { now: Moment(9_000_000), wall: 9_000 };
+        shard.turn(later, [Input::Tick], &mut effects);
+        assert_eq!(effects.replies, []);
+        shard.turn(later, [Input::Lease(Moment(u64::MAX)), Input::Tick], &mut effects);
+        shard.turn(later, [Input::Tick], &mut effects);
+        let [(.., ToChannel::Deliver { .. }), (.., last)] = &effects.replies[..] else {
+            panic!("{:?}", effects.replies)
+        };
+        assert_eq!(*last, ToChannel::Demand { consumer: 1, limit: 0, has_backlog: has_leader_reported });
+    }
 }
 
 #[test]
