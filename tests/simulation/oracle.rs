@@ -154,6 +154,18 @@ impl QueueFacts {
         self.histories.iter().rev().find_map(|history| history.messages.get(&offset))
     }
 
+    /// Whether a later leader than that of `sent` has committed the message's settle. In the same epoch, a delivery may
+    /// be on its way while another holder's settle is committed.
+    fn is_settled_after(&self, offset: u64, sent: Epoch) -> bool {
+        let Some(settled) = self.now().settled.get(&offset) else { return false };
+        // One takeover has lost the settle (§6.3), and the next has brought it back. The leader in between never had it.
+        let mut takeovers = self.partings.iter().zip(&self.histories[1..]);
+        let was_missing = takeovers.rfind(|(_, history)| history.since <= sent).is_some_and(|(parting, history)| {
+            settled.position.epoch < history.since && !parting.has_kept(settled.position)
+        });
+        settled.epoch > sent && !was_missing
+    }
+
     fn was_committed(&self, message: u64) -> bool {
         self.histories.iter().any(|history| history.offsets.contains_key(&message))
     }
@@ -420,8 +432,7 @@ impl Oracle {
         }
         let is_protected = facts.leases.is_protected(offset, to.since);
         match facts.leases.delivered(offset, to.process.node) {
-            // In the same epoch it may be on its way while another holder's settle is committed.
-            Ok(sent) if facts.now().settled.get(&offset).is_some_and(|settled| settled.epoch > sent) => {
+            Ok(sent) if facts.is_settled_after(offset, sent) => {
                 wrong = Some(violation!(
                     DeliveredAfterSettle,
                     "{offset} of an old leader was delivered after its settle was committed"

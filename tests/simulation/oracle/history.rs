@@ -11,7 +11,7 @@ use warren_ranges::RangeSet;
 use warren_replication::message::SettleReason;
 use warren_replication::queue_state::QueueState;
 use warren_replication::record::{self, Entry, Record};
-use warren_types::Epoch;
+use warren_types::{Epoch, Position};
 
 use crate::rules;
 use crate::violation::{Kind, Violation, malformed};
@@ -40,7 +40,8 @@ impl Known {
 pub(super) struct Settled {
     pub(super) reason: SettleReason,
     pub(super) epoch: Epoch,
-    index: u64,
+    /// The entry with the record.
+    pub(super) position: Position,
 }
 
 #[derive(Debug, Default)]
@@ -167,7 +168,8 @@ impl History {
                         self.live.take(first..last.saturating_add(1), |gone| settled.extend(gone));
                     }
                     for &offset in &settled[before..] {
-                        self.settle(offset, Settled { reason: *reason, epoch, index }, entry.time, around)?;
+                        let settled = Settled { reason: *reason, epoch, position: entry.position };
+                        self.settle(offset, settled, entry.time, around)?;
                     }
                 }
                 Record::Reserve { site, first, runs } => {
@@ -255,7 +257,8 @@ impl History {
             };
             return if same { Ok(()) } else { Err(differ()) };
         }
-        let settled = |offset: &u64| self.settled.get(offset).is_some_and(|settled| settled.index <= applied);
+        let settled =
+            |offset: &u64| self.settled.get(offset).is_some_and(|settled| settled.position.index.0 <= applied);
         match queue_state.live().iter().flatten().find(settled) {
             Some(offset) => Err(violation!(WrongState, "{offset}, {:?}, is live at {applied}", self.settled[&offset])),
             None => Ok(()),

@@ -6,7 +6,7 @@ use warren_catalog::Takeover;
 use warren_history::violation;
 use warren_replication::record::{self, Entry};
 use warren_replication::replica::Replica;
-use warren_types::{Epoch, Lag};
+use warren_types::{Epoch, Lag, Position};
 
 use super::history::{Around, History};
 use crate::violation::{Kind, Violation, malformed};
@@ -36,6 +36,11 @@ impl Parting {
         if self.takeover.epoch == epoch {
             self.ended = self.ended.min(next);
         }
+    }
+
+    /// Whether the next leader had this entry.
+    pub(super) fn has_kept(&self, position: Position) -> bool {
+        self.successor.holds(position)
     }
 
     /// Whether this message may be among those that are reported as missing.
