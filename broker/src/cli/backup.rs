@@ -1,6 +1,9 @@
 //! `warren backup`: writes a running cluster's messages and definitions to files.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,12 +20,14 @@ use super::{CliError, output};
 const RETRIES: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+const STANDARD_OUTPUT: &str = "standard output";
+
 /// Writes messages and definitions to a folder or a file, as they are at one moment,
 /// while the cluster serves. `warren restore` brings them back.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The backup directory, or a file name that ends in .tar. If the directory holds an earlier backup of the same
-    /// scope, only the changes are written.
+    /// The backup directory, a file name that ends in .tar, or - for a tar archive on standard output. If the directory
+    /// holds an earlier backup of the same scope, only the changes are written.
     to: PathBuf,
     /// Back up this virtual host only.
     #[arg(long, value_name = "NAME")]
@@ -43,17 +48,10 @@ impl Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
-    args.consent.confirm_overwrite(|| Ok(Vec::from_iter(replaced(args))))?;
-    let replaced = replaced(args);
-    let mut summary = save(args)?;
-    output::overwrote(replaced.iter().map(Item::line).collect())?;
-    for _ in 0..RETRIES {
-        if !summary.should_retry() {
-            break;
-        }
-        std::thread::sleep(RETRY_DELAY);
-        summary = save(args)?;
-    }
+    let (summary, destination) = match is_standard_stream(&args.to) {
+        true => (save_to_standard_output(args)?, STANDARD_OUTPUT.to_owned()),
+        false => (save_to_path(args)?, args.to.display().to_string()),
+    };
     let code = if summary.unread.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     output::show(&summary, |Summary { time, queues, messages, written, unchanged, unread }| {
         for Unread { vhost, name, why, earlier } in unread {
@@ -62,15 +60,50 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             output::say(&format!("queue '{name}' in vhost '{vhost}' was not read completely: {why}{earlier}"))?;
         }
         output::say(&format!(
-            "backed up {} from {} as of {} to {} ({} written, {unchanged} unchanged)",
+            "backed up {} from {} as of {} to {destination} ({} written, {unchanged} unchanged)",
             plural(messages, "message"),
             plural(queues, "queue"),
             moment(*time),
-            args.to.display(),
             plural(written, "file")
         ))
     })?;
     Ok(code)
+}
+
+/// Whether the path stands for standard input or output.
+pub(super) fn is_standard_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Standard input or output as a file. A terminal is refused, because it would alter the bytes of an archive.
+pub(super) fn as_file(stream: impl AsFd, name: &str) -> Result<File, CliError> {
+    if stream.as_fd().is_terminal() {
+        return Err(CliError::Usage(format!("{name} is a terminal: redirect it, and run a container without --tty")));
+    }
+    let copy = stream.as_fd().try_clone_to_owned();
+    copy.map(File::from).map_err(|error| CliError::Failed(format!("{name}: {error}")))
+}
+
+/// Makes a single attempt, because a stream cannot be written again.
+fn save_to_standard_output(args: &Args) -> Result<Summary, CliError> {
+    output::divert_to_standard_error();
+    save(args, backup::Target::stream(as_file(io::stdout(), STANDARD_OUTPUT)?, STANDARD_OUTPUT))
+}
+
+fn save_to_path(args: &Args) -> Result<Summary, CliError> {
+    let attempt = || save(args, backup::Target::open(&args.to, &args.scope())?);
+    args.consent.confirm_overwrite(|| Ok(Vec::from_iter(replaced(args))))?;
+    let replaced = replaced(args);
+    let mut summary = attempt()?;
+    output::overwrote(replaced.iter().map(Item::line).collect())?;
+    for _ in 0..RETRIES {
+        if !summary.should_retry() {
+            break;
+        }
+        std::thread::sleep(RETRY_DELAY);
+        summary = attempt()?;
+    }
+    Ok(summary)
 }
 
 /// The earlier backup or other file that this backup replaces. A directory with any other content is refused instead.
@@ -85,11 +118,9 @@ fn replaced(args: &Args) -> Option<Item> {
     }
 }
 
-fn save(args: &Args) -> Result<Summary, CliError> {
-    let scope = args.scope();
-    let target = backup::Target::open(&args.to, &scope)?;
+fn save(args: &Args, target: backup::Target) -> Result<Summary, CliError> {
     let bar = bar();
-    let saved = backup::save(&Client::new(&args.target), scope, target, |messages| bar.set_position(messages));
+    let saved = backup::save(&Client::new(&args.target), args.scope(), target, |messages| bar.set_position(messages));
     bar.finish_and_clear();
     Ok(saved?)
 }

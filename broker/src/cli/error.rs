@@ -83,9 +83,6 @@ pub enum CliError {
     /// Standard output could not be written.
     #[error("cannot write the output: {0}")]
     Output(std::io::Error),
-    /// The reader of the output has closed it, as `head` does.
-    #[error("the output was closed")]
-    Closed,
 }
 
 impl CliError {

@@ -196,11 +196,7 @@ pub fn main(commit: Option<&str>) -> ExitCode {
         output::for_programs();
     }
     let ended = run(&cli.command).and_then(|ended| output::finish(ended).map(|()| ended));
-    match ended {
-        Ok(code) => code,
-        Err(CliError::Closed) => ExitCode::SUCCESS,
-        Err(error) => complain(&error),
-    }
+    ended.unwrap_or_else(|error| complain(&error))
 }
 
 fn run(command: &Command) -> Result<ExitCode, CliError> {

@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use parking_lot::Mutex;
@@ -13,6 +14,9 @@ use crate::text;
 
 /// The output so far, if `--json` was given.
 static DOCUMENT: Mutex<Option<Document>> = Mutex::new(None);
+
+/// Whether standard output carries a command's data, so that all other output goes to standard error.
+static IS_DIVERTED: AtomicBool = AtomicBool::new(false);
 
 /// The document of a command that has none of its own: its lines of text, and whether it succeeded.
 #[derive(Default, Serialize)]
@@ -30,6 +34,11 @@ struct Document {
 /// Collects output for a program from here on.
 pub(super) fn for_programs() {
     *DOCUMENT.lock() = Some(Document::default());
+}
+
+/// Leaves standard output to the command's data from here on.
+pub(super) fn divert_to_standard_error() {
+    IS_DIVERTED.store(true, Ordering::Relaxed);
 }
 
 /// Whether output is for a program.
@@ -103,12 +112,16 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
     if let Some(document) = &mut *DOCUMENT.lock() {
         document.written = true;
     }
-    let mut out = io::stdout().lock();
+    let mut out: Box<dyn Write> = match IS_DIVERTED.load(Ordering::Relaxed) {
+        true => Box::new(io::stderr().lock()),
+        false => Box::new(io::stdout().lock()),
+    };
     let written = out.write_all(text.as_bytes()).and_then(|()| out.write_all(b"\n")).and_then(|()| out.flush());
-    written.map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => CliError::Closed,
-        _ => CliError::Output(error),
-    })
+    match written {
+        // The reader has seen enough, as `head` does. The command still completes, so that its exit status is true.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(CliError::Output),
+    }
 }
 
 /// Writes a line to standard error. If that fails, there is nowhere to report it.

@@ -1,5 +1,6 @@
 //! `warren restore`: brings a backup's messages and definitions back to a cluster.
 
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -9,10 +10,11 @@ use warren_backup_files::{
 };
 use warren_types::plural;
 
-use super::backup::{bar, moment};
+use super::backup::{as_file, bar, is_standard_stream, moment};
 use super::client::{Client, Target};
 use super::{CliError, output, parse_time};
 
+const STANDARD_INPUT: &str = "standard input";
 const SHORT_LIVED: &str = "existed around that time, but was deleted before the archive had recorded it";
 
 /// Brings messages and definitions of a backup back to a new or existing cluster, and
@@ -20,7 +22,7 @@ const SHORT_LIVED: &str = "existed around that time, but was deleted before the 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("selection").args(["vhost", "queue"]).multiple(true))]
 pub(super) struct Args {
-    /// A directory or .tar file written by `warren backup`.
+    /// A directory or .tar file written by `warren backup`, or - for standard input.
     #[arg(required_unless_present = "at", conflicts_with_all = ["at", "from_cluster"])]
     from: Option<PathBuf>,
     /// Restore the state at this time from the node's bucket: a time with its zone, such as 2026-05-04T09:30:00Z, or `latest`.
@@ -141,9 +143,11 @@ fn open(args: &Args, client: Option<&Client>, scope: &Scope) -> Result<Selection
         Ok(Summary { skipped, unread, ..Summary::default() })
     };
     if let Some(path) = &args.from {
-        let source = Source::open(path)?;
+        let (source, origin) = match is_standard_stream(path) {
+            true => (Source::stream(as_file(io::stdin(), STANDARD_INPUT)?, STANDARD_INPUT)?, STANDARD_INPUT.to_owned()),
+            false => (Source::open(path)?, path.display().to_string()),
+        };
         let mut manifest = source.manifest()?;
-        let origin = path.display().to_string();
         let summary = select(&source, &mut manifest, &origin, None)?;
         return Ok(Selection { source: Box::new(source), manifest, origin, summary });
     }

@@ -1,8 +1,8 @@
-//! Stores a backup in a directory, or in a tar archive of the same files.
+//! Stores a backup in a directory, or in a tar archive of the same files. An archive may also be a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Seek, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,8 @@ pub struct Target {
     has_unrelated: bool,
     /// How many files are new, and how many are unchanged.
     pub(super) files: [u64; 2],
-    _lock: Lock,
+    /// A stream has no lock, and no file that it replaces.
+    lock: Option<Lock>,
 }
 
 impl Target {
@@ -59,9 +60,9 @@ impl Target {
             prepare_directory(path)?;
         }
         let locked = if is_archive(path) { path.to_owned() } else { path.join(MANIFEST) };
-        let _lock = Lock::take(locked.with_added_extension(LOCK)).map_err(failed)?;
+        let lock = Some(Lock::take(locked.with_added_extension(LOCK)).map_err(failed)?);
         let mut target =
-            Self { path: path.to_owned(), archive: None, earlier: None, has_unrelated: false, files: [0; 2], _lock };
+            Self { path: path.to_owned(), archive: None, earlier: None, has_unrelated: false, files: [0; 2], lock };
         let read = || Source::open(path).and_then(|source| Ok(Earlier { manifest: source.manifest()?, source }));
         if is_archive(path) {
             // Any other file with this name is replaced.
@@ -78,6 +79,17 @@ impl Target {
             }
         }
         Ok(target)
+    }
+
+    /// Writes an archive to a stream, such as a pipe. `name` stands for it in errors.
+    #[must_use]
+    pub fn stream(stream: File, name: &str) -> Self {
+        let archive = Some(tar::Builder::new(BufWriter::new(stream)));
+        Self { path: name.into(), archive, earlier: None, has_unrelated: false, files: [0; 2], lock: None }
+    }
+
+    const fn is_stream(&self) -> bool {
+        self.lock.is_none()
     }
 
     /// Returns the previous backup if it is of this cluster.
@@ -165,7 +177,13 @@ impl Target {
         let failed = |error: io::Error| file_error(&self.path, error);
         if let Some(archive) = self.archive.take() {
             let file = archive.into_inner().and_then(|file| file.into_inner().map_err(io::IntoInnerError::into_error));
-            let file = file.and_then(|file| file.sync_all().map(|()| file)).map_err(failed)?;
+            let file = file.map_err(failed)?;
+            if file.metadata().map_err(failed)?.is_file() {
+                file.sync_all().map_err(failed)?;
+            }
+            if self.is_stream() {
+                return Ok(());
+            }
             fs::rename(self.unfinished(), &self.path).map_err(failed)?;
             return rustix::fs::syncfs(file).map_err(|error| failed(error.into()));
         }
@@ -188,7 +206,7 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        if self.archive.take().is_some() {
+        if self.archive.take().is_some() && !self.is_stream() {
             // Nothing was finished. If this fails, a `.part` file is left behind.
             let _ = fs::remove_file(self.unfinished());
         }
@@ -256,13 +274,36 @@ impl Source {
     /// # Errors
     /// There is none, or it cannot be read.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let mut source = Self { path: path.to_owned(), archive: None };
-        if !path.is_dir() {
-            let file = File::open(path).map_err(|error| file_error(path, error))?;
-            let listing = list(&file).map_err(|error| file_error(path, format!("not a backup: {error}")))?;
-            source.archive = Some((file, listing));
+        if path.is_dir() {
+            return Ok(Self { path: path.to_owned(), archive: None });
         }
-        Ok(source)
+        Self::archive(File::open(path).map_err(|error| file_error(path, error))?, path)
+    }
+
+    /// Reads an archive from a stream. `name` stands for it in errors. The manifest comes last, so a stream that is not
+    /// a file is first copied to a temporary one, which has no name and ends with the process.
+    ///
+    /// # Errors
+    /// The stream cannot be read or is no archive, or the temporary directory has no room for it.
+    pub fn stream(mut stream: File, name: &str) -> Result<Self, BackupError> {
+        let path = Path::new(name);
+        let is_file = stream.metadata().is_ok_and(|metadata| metadata.is_file());
+        if is_file && stream.stream_position().is_ok_and(|position| position == 0) {
+            return Self::archive(stream, path);
+        }
+        let copy = tempfile::tempfile().and_then(|mut copy| {
+            io::copy(&mut stream, &mut copy)?;
+            copy.rewind().map(|()| copy)
+        });
+        let directory = std::env::temp_dir();
+        let failed =
+            |error| format!("cannot be copied to {} (TMPDIR selects the directory): {error}", directory.display());
+        Self::archive(copy.map_err(|error| file_error(path, failed(error)))?, path)
+    }
+
+    fn archive(file: File, path: &Path) -> Result<Self, BackupError> {
+        let listing = list(&file).map_err(|error| file_error(path, format!("not a backup: {error}")))?;
+        Ok(Self { path: path.to_owned(), archive: Some((file, listing)) })
     }
 
     pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
