@@ -22,7 +22,7 @@ POLICY = $(if $(filter 1,$(NODES)),,--policy deploy/policy.toml)
 DEB ?= $(CARGO_TARGET_DIR)/debian
 DIST ?= $(CARGO_TARGET_DIR)/distribution
 
-.PHONY: help cluster build dist-build prerequisites deb dist images test test-all suites
+.PHONY: help cluster build dist-build prerequisites prepare-release deb dist images test test-all suites
 
 help: ## List the main targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -40,9 +40,12 @@ build: prerequisites ## Build the warren binary quickly, optimizing only the pat
 
 # With PGO=1, the `dist` binary is compiled twice, for profile-guided optimization.
 PGO ?= $(if $(filter dist,$(MAKECMDGOALS)),1)
-dist-build: prerequisites
+dist-build: prerequisites $(if $(filter dist,$(MAKECMDGOALS)),prepare-release)
+	@[[ "$(PGO)" == 1 || -z "$(PGO_PROFILE)" ]] || { echo "PGO_PROFILE needs PGO=1" >&2; exit 2; }
 	$(if $(filter 1,$(PGO)),deploy/pgo/build.sh,deploy/cargo.sh build --profile dist --locked --package warren)
+	@[[ "$(PGO)" == 1 ]] || rm -f "$(DIST_WARREN).profdata"
 	deploy/cargo.sh build --profile dist --locked --package warren-relay
+	@deploy/release/check_paths.sh "$(DIST_WARREN)" "$(DIST_WARREN)-relay"
 else
 build dist-build:
 	@[[ -f "$(WARREN)" && -x "$(WARREN)" ]] || { echo "WARREN=$(WARREN) is not an executable file" >&2; exit 2; }
@@ -51,11 +54,14 @@ endif
 prerequisites:
 	@deploy/prerequisites.sh build
 
+prepare-release: prerequisites
+	@deploy/release/prepare.sh
+
 deb: dist-build ## Build the Debian packages (VERSION=0.6.0-1, DEB=output directory)
 	@deploy/prerequisites.sh deb
 	deploy/debian/build.sh "$(DIST_WARREN)" "$(DEB)" $(VERSION)
 
-dist: dist-build ## Build the packages, the archive and the checksums of a release (VERSION=0.6.0-1, DIST=output directory, PGO=0)
+dist: dist-build ## Build the packages, the archive and the other files of a release (VERSION=0.6.0-1, DIST=output directory, PGO=0, SIGNING_KEY=id)
 	@deploy/prerequisites.sh deb
 	deploy/dist.sh "$(DIST_WARREN)" "$(DIST)" $(VERSION)
 

@@ -10,6 +10,16 @@ if rocksdb=$(deploy/rocksdb.sh "${ROCKSDB_VARIANT:-$variant}"); then
 else
     echo "deploy/rocksdb.sh has failed; RocksDB's crate will compile the library, which takes much longer" >&2
 fi
+# Binaries contain the names of source files. In a release, those must not depend on the build's machine.
+if [[ " $* " =~ \ --profile[\ =]dist\  ]]; then
+    cargo fetch --locked --quiet
+    export RUSTFLAGS=${RUSTFLAGS-} CFLAGS=${CFLAGS--g0}
+    registries=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*)
+    for map in "${registries[@]/%/=/cargo}" "$(realpath -m "${CARGO_TARGET_DIR:-target}")=/target"; do
+        RUSTFLAGS+=" --remap-path-prefix=$map"
+        CFLAGS+=" -ffile-prefix-map=$map"
+    done
+fi
 # For --version. Only the programs' main.rs read it. A source archive has no commit, even inside another repository.
 if [[ -z ${WARREN_COMMIT-} && -e .git ]] && commit=$(git rev-parse --verify --quiet HEAD); then
     export WARREN_COMMIT=${commit:0:8}

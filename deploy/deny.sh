@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks the licences, duplicates and sources of the Rust dependencies against deny.toml.
+# Checks the licences, duplicates, sources and advisories of the Rust dependencies against deny.toml.
 # Installs cargo-deny if it is missing: Debian's package where there is one, otherwise from source.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,4 +17,10 @@ if ! command -v cargo-deny >/dev/null; then
         CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --version "$version" --root "$root" cargo-deny
     fi
 fi
-exec cargo-deny --locked check --deny unmatched-skip --deny unnecessary-skip licenses bans sources
+cargo-deny --locked check --deny unmatched-skip --deny unnecessary-skip licenses bans sources
+if errors=$(GIT_TERMINAL_PROMPT=0 timeout 60 cargo-deny fetch db 2>&1); then
+    cargo-deny --locked check --disable-fetch advisories
+else
+    echo "$errors" >&2
+    echo "SKIPPED: advisories: RustSec's database is not reachable"
+fi

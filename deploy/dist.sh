@@ -1,13 +1,20 @@
 #!/bin/bash
-# Writes the files of a release, and prints their paths: the Debian packages warren and warren-rabbitmq, an archive for
-# other Linux systems, and SHA256SUMS. Usage: dist.sh WARREN DIRECTORY [VERSION]
+# Writes the files of a release, and prints their paths. Usage: [SIGNING_KEY=id] dist.sh WARREN DIRECTORY [VERSION]
+#
+# In that order, they are the Debian packages warren and warren-rabbitmq, an archive for other Linux systems, SHA256SUMS,
+# the three SBOMs, the PGO profile if there is one beside WARREN, and the signature of SHA256SUMS if a key is given.
 set -euo pipefail
+deploy=$(dirname "$0")
 
-packages=$("$(dirname "$0")/debian/build.sh" "$@")
+packages=$("$deploy/debian/build.sh" "$@")
 package=${packages%$'\n'*} replacement=${packages#*$'\n'}
 directory=${package%/*}
 version=$(dpkg-deb --field "$package" Version)
 name=warren-${version%-*}-linux-$(uname -m)
+archive=$directory/$name.tar.gz
+checksums=$directory/SHA256SUMS
+SOURCE_DATE_EPOCH=$(git -C "$deploy" log -1 --format=%ct)
+export SOURCE_DATE_EPOCH
 
 umask 022
 work=$(mktemp -d)
@@ -17,8 +24,23 @@ dpkg-deb --extract "$package" "$work/package"
 mkdir "$work/$name"
 mv "$work"/package/usr/{bin,share} "$work/$name"
 rm -rf "$work/$name/share/lintian"
-cp "$(dirname "$0")"/{../LICENSE,warren.toml} "$work/$name/share/doc/warren"
-tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --file "$directory/$name.tar.gz" --directory "$work" "$name"
+cp "$deploy"/{../LICENSE,warren.toml} "$work/$name/share/doc/warren"
+tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --mtime "@$SOURCE_DATE_EPOCH" \
+    --file "$archive" --directory "$work" "$name"
 
-(cd "$directory" && sha256sum "${package##*/}" "${replacement##*/}" "$name.tar.gz" >SHA256SUMS)
-printf '%s\n' "$package" "$replacement" "$directory/$name.tar.gz" "$directory/SHA256SUMS"
+artifacts=("$package" "$replacement" "$archive")
+"$deploy/release/sbom.sh" "$version" "${artifacts[@]}"
+companions=("${artifacts[@]/%/.cdx.json}")
+if [[ -f $1.profdata ]]; then
+    companions+=("$directory/$name.profdata")
+    install -m 644 "$1.profdata" "${companions[-1]}"
+fi
+
+(cd "$directory" && sha256sum "${artifacts[@]##*/}" "${companions[@]##*/}" >"$checksums")
+# The signature of an earlier run would not match.
+rm -f "$checksums.asc"
+if [[ -n ${SIGNING_KEY-} ]]; then
+    gpg --local-user "$SIGNING_KEY" --armor --detach-sign "$checksums"
+    companions+=("$checksums.asc")
+fi
+printf '%s\n' "${artifacts[@]}" "$checksums" "${companions[@]}"

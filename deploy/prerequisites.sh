@@ -160,6 +160,7 @@ deny)
     ;;
 deb)
     need dh debhelper
+    need jq jq
     ;;
 nftables)
     need nft nftables
@@ -167,6 +168,7 @@ nftables)
 packages)
     need python3 python3
     need ip iproute2
+    need gpg gnupg
     need lintian lintian
     need mmdebstrap mmdebstrap
     ;;

@@ -71,6 +71,8 @@ compile() {
         grep -E "$hot" sources | write_units fast
         grep -Ev "$hot|$unused" sources | write_units slow
     else
+        # Log messages contain the names of source files, which must not depend on the build's machine.
+        flags+=(-ffile-prefix-map="${source%/*}=/cargo")
         write_units fast <sources
     fi
     memory=$(($(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo) / unit_kilobytes))

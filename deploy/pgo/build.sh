@@ -1,9 +1,11 @@
 #!/bin/bash
 # Builds $CARGO_TARGET_DIR/dist/warren with profile-guided and link-time optimization. Usage: build.sh [STEP...]
 #
-# The steps are `instrument`, `train` and `optimize`; naming some resumes a failed build. Training needs an llvm-profdata
-# with the major version of rustc's LLVM: `rustup component add llvm-tools`, or LLVM_PROFDATA=path.
+# The steps are `instrument`, `train` and `optimize`; naming some resumes a failed build. PGO_PROFILE=file replaces the
+# first two with the profile of an earlier build. The profile that was used ends up beside the binary, as warren.profdata.
+# The build needs an llvm-profdata with the major version of rustc's LLVM: `rustup component add llvm-tools`, or LLVM_PROFDATA=path.
 set -euo pipefail
+given_profile=${PGO_PROFILE:+$(realpath "$PGO_PROFILE")}
 cd "$(dirname "$0")/../.."
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -23,7 +25,7 @@ fail() {
 build() {
     local recipe
     # Cargo does not see the wrapper's flags, so a change must delete the compiled crates. Macros and C libraries remain.
-    recipe=$({ cat deploy/pgo/{rustc.sh,exit.c} && if [[ $1 == use ]]; then cat "$PGO_DATA/merged.profdata"; fi; } | sha256sum)
+    recipe=$({ cat deploy/pgo/{rustc.sh,exit.c,crates} && if [[ $1 == use ]]; then cat "$PGO_DATA/merged.profdata"; fi; } | sha256sum)
     if [[ ! -f $work/recipe || $(<"$work/recipe") != "$recipe" ]]; then
         rm -rf "$output/deps"
         echo "$recipe" >"$work/recipe"
@@ -73,10 +75,20 @@ train() (
     # A node writes its profile when it exits.
     "$instrumented" cluster down --data "$cluster" >/dev/null
     "$profdata" merge --output "$PGO_DATA/merged.profdata" "$PGO_DATA"/*.profraw
-    "$profdata" show --covered "$PGO_DATA/merged.profdata" | grep 'warren_shard.*leader' >/dev/null || fail "the nodes wrote no profile"
 )
 
-(($#)) || set -- instrument train optimize
+optimize() {
+    [[ -z $given_profile ]] || install -D -m 644 "$given_profile" "$PGO_DATA/merged.profdata"
+    "$profdata" show --covered "$PGO_DATA/merged.profdata" | deploy/pgo/check.sh
+    build use "$target/dist/warren"
+    cp "$PGO_DATA/merged.profdata" "$target/dist/warren.profdata"
+}
+
+if [[ $given_profile ]]; then
+    set -- optimize
+elif (($# == 0)); then
+    set -- instrument train optimize
+fi
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 [[ $("$profdata" merge --version 2>/dev/null) == *"LLVM version $llvm."* ]] ||
     fail "llvm-profdata $llvm is missing: run \`rustup component add llvm-tools\`, set LLVM_PROFDATA, or build with PGO=0"
@@ -84,6 +96,6 @@ mkdir -p "$work"
 for step; do case $step in
     instrument) build generate "$instrumented" ;;
     train) train ;;
-    optimize) build use "$target/dist/warren" ;;
+    optimize) optimize ;;
     *) fail "usage: $0 [instrument] [train] [optimize]" ;;
 esac done

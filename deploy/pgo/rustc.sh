@@ -3,9 +3,7 @@
 #
 # Cargo's own settings would apply to all crates, and would change the symbol names by which a profile finds its functions.
 
-# The crates that the training exercises. LLVM treats unexecuted code as cold, so all other crates get no profile.
-trained='warren_(allocator|amqp|amqp_server|broker|buffer|client_layer|fields|message|peer|queue|queue_messages|ranges'
-trained+='|replication|shard|store|trust|types)|bytes|mio|parking_lot|prost|rustls|tokio|tokio_rustls|tokio_util'
+trained=$(grep -v '^#' "${0%/*}/crates" | paste -sd '|')
 # Without optimization, these would dominate the training.
 computing='argon2|blake2|crc_fast|ring'
 

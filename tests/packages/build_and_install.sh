@@ -3,12 +3,22 @@
 set -euo pipefail
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+export GNUPGHOME=$work/gnupg
+mkdir -m 700 "$GNUPGHOME"
+trap 'gpgconf --kill gpg-agent; rm -rf "$work"' EXIT
+gpg --batch --quiet --passphrase '' --quick-generate-key "Test of packages" ed25519
 
-files=$(RELAY=$CARGO_TARGET_DIR/quick/warren-relay deploy/dist.sh "$WARREN" "$work")
+files=$(SIGNING_KEY="Test of packages" RELAY=$CARGO_TARGET_DIR/quick/warren-relay deploy/dist.sh "$WARREN" "$work")
 { read -r package && read -r replacement && read -r archive && read -r checksums; } <<<"$files"
 (cd "$work" && sha256sum --check --strict "$checksums")
-[[ $(wc -l <"$checksums") == 3 ]]
+[[ $(wc -l <"$checksums") == 6 ]]
+gpg --verify "$checksums.asc" "$checksums"
+for artifact in "$package" "$archive"; do
+    for library in RocksDB SQLite jemalloc tokio warren-relay; do
+        jq --exit-status --arg name "$library" 'any(.components[]; .name == $name)' "$artifact.cdx.json" >/dev/null
+    done
+done
+[[ $(jq '.components | length' "$replacement.cdx.json") == 0 ]]
 mkdir "$work/local"
 tar --extract --file "$archive" --strip-components 1 --directory "$work/local"
 [[ $("$work/local/bin/warren" --version) == "$("$WARREN" --version)" ]]

@@ -304,7 +304,7 @@ SOAK = [
     cargo("docs", "Build the API documentation; warnings are errors",
           'RUSTDOCFLAGS="--deny warnings --allow rustdoc::private-intra-doc-links" '
           "deploy/cargo.sh doc --locked --workspace --no-deps --document-private-items"),
-    cargo("deny", "Licences, duplicates and sources of the Rust dependencies (installs cargo-deny)", "deploy/deny.sh"),
+    cargo("deny", "Licences, duplicates, sources and advisories of the Rust dependencies (installs cargo-deny)", "deploy/deny.sh"),
 ]
 
 # CI runs one of these after `make test-all`, and they take turns by the day. Their number is not seven, so that all fall on weekdays.
