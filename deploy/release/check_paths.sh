@@ -1,5 +1,5 @@
 #!/bin/bash
-# Fails if a program contains a directory of this build, because nobody could then repeat it. Usage: check_paths.sh PROGRAM...
+# Fails if a program contains a directory of this build, which would make the build unrepeatable. Usage: check_paths.sh PROGRAM...
 set -euo pipefail
 
 directories=("$(realpath "$(dirname "$0")/../..")" "${CARGO_HOME:-$HOME/.cargo}" "${CARGO_TARGET_DIR:?}")

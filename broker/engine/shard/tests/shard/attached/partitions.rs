@@ -32,7 +32,7 @@ fn turns(shard: &mut Shard, inputs: impl IntoIterator<Item = Input>) -> Effects 
     effects
 }
 
-/// The channel would otherwise go on holding messages that other consumers receive.
+/// The channel would otherwise keep messages that other consumers receive.
 #[test]
 fn a_cancellation_by_a_failover_takes_effect_although_the_client_cancels_too() {
     let mut shard = Shard::new(ME, crate::settings());
