@@ -103,7 +103,7 @@ TEST = [
 # `make test-all` runs these too.
 FURTHER_TESTS = [
     cargo("format", "Formatting of the Rust code", "deploy/cargo.sh fmt --all --check", lane="first"),
-    Suite("runner", "The test runner, the installation of prerequisites, and the check of counts", "python", [pytest("suites/test_*.py", "versus/test_recorded.py")], after=(), lane="first"),
+    Suite("runner", "The test runner, the installation of prerequisites, and the checks of counts and releases", "python", [pytest("suites/test_*.py", "versus/test_recorded.py")], after=(), lane="first"),
     cargo("doctests", "The examples in the API documentation", f"{CARGO_TEST} --doc --no-fail-fast"),
     cargo("lint", "Clippy and ruff; warnings are errors", CLIPPY, '"$PYTHON" -m ruff check', needs="python"),
     SPRING,

@@ -32,7 +32,7 @@ class Locks(unittest.TestCase):
 
     def test_update_and_install_wait_for_locks(self):
         status, errors, calls = self.install(LOCKED, 600)
-        self.assertEqual((status, calls), (0, ["-qq update", "-qq install -y --no-install-recommends debhelper"]))
+        self.assertEqual((status, calls), (0, ["-qq update", "-qq install -y --no-install-recommends debhelper jq"]))
         self.assertEqual(errors.count("waiting up to 600 s for apt"), 2)
 
     def test_the_wait_has_a_deadline(self):
