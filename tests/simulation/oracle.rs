@@ -1,12 +1,13 @@
 //! Checks what must be true whatever happens (§2). The oracle sees what no node sees: all logs
 //! and all clients at once.
 
+mod accounting;
 mod groups;
 mod history;
 mod leases;
 mod partings;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -540,73 +541,5 @@ impl Oracle {
     /// The queue is purged, so messages may disappear without a delivery.
     pub(crate) fn purged(&mut self, queue: QueueId) {
         self.queue(queue).purged = true;
-    }
-
-    /// Checks the end result after everything was drained (promises 1 and 5).
-    pub(crate) fn finish(&mut self, deleted: &BTreeSet<QueueId>) {
-        let mut wrong = Vec::new();
-        let mut missing = HashSet::new();
-        for (queue, facts) in &self.queues {
-            for (parting, before) in facts.partings.iter().zip(&facts.histories) {
-                match parting.lost(before) {
-                    Ok(lost) => missing.extend(lost.iter().filter_map(|offset| Some(before.messages.get(offset)?.id))),
-                    Err(what) => wrong.push(what.at(format!("{queue:?}"))),
-                }
-            }
-        }
-        self.missing = missing.len() as u64;
-        self.taken_back = self.queues.values().map(|facts| facts.sites.taken_back).sum();
-        let published = (0..).zip(&self.published).filter_map(|(id, published)| Some((id, published.as_ref()?)));
-        for (id, published) in published.filter(|(_, published)| published.confirmed) {
-            let queue = published.queue;
-            let Some(facts) = self.queues.get(&queue) else { continue };
-            // It was dropped or moved on by a rule. Where the record of that is missing (§6.3), a
-            // leader that finds the message compacted settles it as if it had been acknowledged.
-            let by_rule = |history: &History| {
-                let settled = history.offsets.get(&id).and_then(|offset| history.settled.get(offset));
-                settled.is_some_and(|settled| {
-                    matches!(facts.rules.kind, QueueKind::Stream(_))
-                        || !matches!(settled.reason, SettleReason::Acked | SettleReason::Rejected)
-                })
-            };
-            let now = facts.now();
-            let passed = |offset: &u64| {
-                let epoch = now.messages.get(offset).map(|known| known.epoch).unwrap_or_default();
-                let mut partings = facts.partings.iter();
-                matches!(facts.rules.kind, QueueKind::Stream(_))
-                    && partings.any(|parting| parting.brought_back(*offset, epoch))
-            };
-            let left = match now.offsets.get(&id) {
-                Some(offset) => {
-                    facts.ambiguous.contains(offset) || passed(offset) || facts.histories.iter().any(by_rule)
-                }
-                None => missing.contains(&id),
-            };
-            if !published.delivered && !facts.purged && !left && !deleted.contains(&queue) {
-                let offset = facts.histories.iter().rev().find_map(|history| history.offsets.get(&id));
-                let settled = offset.and_then(|offset| now.settled.get(offset));
-                wrong.push(violation!(
-                    MessageLost,
-                    "{queue:?}: message {id} was confirmed and is lost, which was at {offset:?}, now {settled:?}"
-                ));
-            }
-        }
-        for (queue, facts) in &self.queues {
-            let mut last: HashMap<Session, u64> = HashMap::new();
-            for (offset, known) in &facts.now().messages {
-                let Some(Some(published)) = self.published.get(known.id as usize) else { continue };
-                let before = last.insert(published.session, published.sequence).unwrap_or(0);
-                if published.sequence <= before {
-                    wrong.push(violation!(
-                        OutOfOrder,
-                        "{queue:?}: {offset} is out of order: {} after {before}",
-                        published.sequence
-                    ));
-                }
-            }
-        }
-        if !wrong.is_empty() {
-            self.fail(|| wrong.swap_remove(0));
-        }
     }
 }
