@@ -105,8 +105,8 @@ impl Moving {
 struct Source {
     /// Transfers of other epochs are abandoned.
     epoch: Epoch,
-    /// Targets that have refused a message. New messages for them are deferred without a publish, so
-    /// they neither overtake the backlog nor occupy the leader's window.
+    /// Targets that have refused a message or were unavailable. New messages for them are deferred without a publish,
+    /// so they neither overtake the backlog nor occupy the leader's window.
     blocked: FxHashSet<QueueId>,
 }
 
@@ -234,8 +234,8 @@ impl Mover {
         targets.retain(|target| {
             let is_blocked = source.blocked.contains(target) && moving.retried_target() != Some(*target);
             let waits = is_blocked || catalog.queue(*target).is_some_and(is_unavailable);
-            if waits {
-                moving.obstructed(catalog, *target);
+            if waits && moving.obstructed(catalog, *target) {
+                source.blocked.insert(*target);
             }
             !waits
         });

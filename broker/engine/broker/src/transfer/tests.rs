@@ -269,6 +269,24 @@ fn a_target_that_refuses_gets_only_retries_while_the_others_get_new_messages() {
 }
 
 #[test]
+fn a_target_that_was_unavailable_gets_its_backlog_before_new_messages() {
+    let mut world = World::new();
+    let source = world.queue("source");
+    let target = world.queue("target");
+    let to = || Some(to("", Some("target")));
+    let elect = |dead, live| Command::Elect { dead, live, unwilling: Vec::new(), queues: Vec::new() };
+    world.apply(elect(vec![ME], Vec::new()));
+    world.moves(source, to(), vec![dead(7, Reason::Rejected)]);
+    let retry = world.resumed(dead(7, Reason::Rejected), Obstacle::Queue(target));
+
+    world.apply(elect(Vec::new(), vec![ME]));
+    world.moves(source, to(), vec![dead(8, Reason::Rejected)]);
+    world.resumed(dead(8, Reason::Rejected), Obstacle::Queue(target));
+    world.moves(source, to(), retry);
+    assert_eq!(world.output().0, [target.0]);
+}
+
+#[test]
 fn a_message_that_can_never_fit_does_not_block_its_target() {
     let mut world = World::new();
     let source = world.queue("source");
