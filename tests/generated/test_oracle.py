@@ -278,6 +278,15 @@ class Deliveries(OracleTest):
             story.deliver(1, "b", 6.5, holds=1, redelivered=True).deliver(1, "a", 7, redelivered=True)
             self.expect(story, *rules)
 
+    def test_a_disconnected_consumer_may_read_and_acknowledge_a_delivery_late(self) -> None:
+        for node, ending, rules in (("node-1", "broken", []), ("node-2", "dropped", ["duplicate"]), ("node-1", "closed", ["duplicate"])):
+            for late in (5.5, 7):
+                story = Story().publish(1).operate("disconnect", 5, 5.2, target=node)
+                story.session("a", ended=20, ending=ending)
+                story.session("b", opened=6, attached=6)
+                story.deliver(1, "b", 6.5, redelivered=True).deliver(1, "a", late, redelivered=True)
+                self.expect(story, *rules)
+
     def test_an_acknowledgement_is_final_unless_its_node_fails(self) -> None:
         def story(failed: str) -> Story:
             return Story().publish(1).deliver(1, "a", 2).operate("kill", 3, 4, nodes=[failed]).deliver(1, "b", 5, redelivered=True)

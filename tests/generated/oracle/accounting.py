@@ -103,12 +103,11 @@ def may_end_publisher(history: History, session: Session, broke: float) -> bool:
 def unanswered(journeys: Journeys) -> Iterator[Violation]:
     """Guarantee 7: clients of surviving nodes keep their connections and consumers, and each publish is answered."""
     history = journeys.history
-    disconnects = [it for it in history.ledger.operations if it.action == "disconnect"]
     for session in history.sessions.values():
         if session.ending != "broken" or session.attached > session.ended:
             continue
         broke = session.ended if session.broke == NEVER else session.broke
-        if any(it.target == session.node and it.start <= broke and it.end >= session.opened for it in disconnects):
+        if history.may_be_disconnected(session, broke):
             continue
         publisher = history.publishers.get(session.client)
         if (may_end_publisher if publisher else may_end_consumer)(history, session, broke):

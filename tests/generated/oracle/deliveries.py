@@ -43,8 +43,8 @@ def duplicates(journeys: Journeys) -> Iterator[Violation]:
             if earlier.redelivered and later.redelivered is False and history.is_disturbed(session, session.opened, later.time):
                 # The first delivery was read late, when its node had already given it back.
                 continue
-            if earlier.redelivered and session.ending == "broken" and history.may_time_out(session, earlier.time):
-                # The same, after a consumer timeout, of which the client learns only when it has read its deliveries.
+            if earlier.redelivered and session.ending != "closed" and history.may_be_dismissed(session, earlier.time):
+                # The same, after a consumer timeout or an operator's disconnect.
                 continue
             if earlier.verdict in REMOVING and history.is_certain(earlier):
                 yield Violation("duplicate", f"{where} after its {earlier.verdict}")

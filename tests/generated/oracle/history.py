@@ -102,8 +102,17 @@ class History:
         return self.plan.queue(queue).is_temporary or any(it.rejects for it in self.rules(queue))
 
     def may_time_out(self, session: Session, time: float) -> bool:
-        """Whether a consumer timeout may have ended the session by then. A client reads the notice after its waiting deliveries."""
+        """Whether a consumer timeout may have ended the session by then."""
         return any(session.opened + it.consumer_timeout <= time for it in self.rules(self.consumer(session.id).queue, session.opened))
+
+    def may_be_disconnected(self, session: Session, time: float) -> bool:
+        """Whether an operator may have closed the session's connection by then."""
+        disconnects = (it for it in self.ledger.operations if it.action == "disconnect" and it.target == session.node)
+        return session.ending != "closed" and any(it.start <= time and it.end >= session.opened for it in disconnects)
+
+    def may_be_dismissed(self, session: Session, time: float) -> bool:
+        """Whether the broker may have ended a consumer's session by then. A client reads the notice after its waiting deliveries."""
+        return self.may_time_out(session, time) or self.may_be_disconnected(session, time)
 
     def has_stayed(self, session: Session) -> bool:
         """Whether the session has ended in order, once the queue had nothing left for it."""
@@ -112,7 +121,7 @@ class History:
     def is_disturbed(self, session: Session, start: float, end: float) -> bool:
         """Whether the broker may have taken the session's messages back without its knowledge."""
         is_broken = session.ending == "broken" and session.ended <= self.horizon(end)
-        return is_broken or self.has_fault(start, end, session.node) or self.may_time_out(session, end)
+        return is_broken or self.has_fault(start, end, session.node) or self.may_be_dismissed(session, end)
 
     def is_certain(self, delivery: Delivery) -> bool:
         """Whether the delivery's verdict must have taken effect."""
@@ -120,7 +129,7 @@ class History:
             return False
         session = self.sessions[delivery.session]
         horizon = self.horizon(delivery.settled)
-        if (session.ending != "closed" and session.ended <= horizon) or self.may_time_out(session, horizon):
+        if (session.ending != "closed" and session.ended <= horizon) or self.may_be_dismissed(session, horizon):
             return False
         # The delivery may have waited in the client since before a fault.
         is_faulty = self.has_fault(delivery.time - COMMIT_SECONDS, horizon, session.node)
