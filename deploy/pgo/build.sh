@@ -78,7 +78,8 @@ train() (
 )
 
 optimize() {
-    [[ -z $given_profile ]] || install -D -m 644 "$given_profile" "$PGO_DATA/merged.profdata"
+    # A newer file would make Cargo compile all trained crates again.
+    [[ -z $given_profile ]] || install -D --compare -m 644 "$given_profile" "$PGO_DATA/merged.profdata"
     "$profdata" show --covered "$PGO_DATA/merged.profdata" | deploy/pgo/check.sh
     build use "$target/dist/warren"
     cp "$PGO_DATA/merged.profdata" "$target/dist/warren.profdata"
