@@ -230,11 +230,13 @@ class ConsumingWorker(Worker):
                 session.ending = "dropped"
                 return
             if self.consumer.style == "no-ack":
+                if receiver.cancels_to_flush:
+                    session.ended = time.monotonic()
                 receiver.flush()
                 while incoming := receiver.receive(0):
                     self.record(session, incoming)
             # The broker may give the unsettled messages to others from here on.
-            session.ended = time.monotonic()
+            session.ended = min(session.ended, time.monotonic())
             if self.consumer.leaves_by == "cancel":
                 self.drain(receiver, session, held)
             receiver.close()

@@ -69,6 +69,9 @@ class Sender(abc.ABC):
 class Receiver(abc.ABC):
     """A consumer's connection. Its library puts deliveries, and the error that ends it, into `inbox`."""
 
+    # Whether `flush` ends the subscription.
+    cancels_to_flush: bool = False
+
     def __init__(self, ports: dict[str, int], plan: Plan, consumer: Consumer) -> None:
         self.plan = plan
         self.consumer = consumer

@@ -110,6 +110,8 @@ class Sender(base.Sender):
 
 
 class Receiver(base.Receiver):
+    cancels_to_flush = True
+
     def connect(self, ports: dict[str, int]) -> None:
         self.connection = Connection(ports["stomp"], self.inbox.put)
 
