@@ -5,6 +5,7 @@ from typing import Any
 
 from tests.generated.ledger import Census, Delivery, Ledger, Message, Operation, Peak, Session, Sighting, Tally
 from tests.generated.oracle import judge
+from tests.generated.oracle.history import History
 from tests.generated.oracle.rules import Rules
 from tests.generated.plan import Consumer, Plan, Publisher, Queue, Route, Shovel, Table
 
@@ -179,6 +180,13 @@ class Losses(OracleTest):
         self.expect(Story(policy=lossy).publish(1).operate("kill", 2, 3, nodes=["node-2"]))
         self.expect(Story(policy=lossy).publish(1), "lost")
         self.expect(Story().publish(1).operate("kill", 2, 3, nodes=["node-2"]), "lost")
+
+    def test_a_policy_that_selects_a_mode_replicates_a_transient_queue_in_memory(self) -> None:
+        for definition, may_lose in (({"queue-master-locator": "min-masters"}, True), ({"ha-sync-mode": "manual"}, True),
+                                     ({"ha-sync-mode": "automatic"}, False), ({}, False)):
+            story = Story({"x-queue-leader-locator": "balanced"}, lifetime="transient", policy={"definition": definition})
+            story.operate("kill all", 2, 3, nodes=["node-1", "node-2", "node-3"])
+            self.assertEqual(History(story.plan, story.ledger).may_lose("q", 0), may_lose, definition)
 
     def test_an_exclusive_queue_ends_only_with_its_consumer(self) -> None:
         for ended, rules in ((5, []), (END, ["lost"])):

@@ -94,7 +94,7 @@ class History:
         """Whether an unclean takeover may have undone what happened since that time."""
         # A non-durable queue that a policy replicates has a memory plan (REPLICATION.md §5.7).
         is_transient = self.plan.queue(queue).lifetime == "transient"
-        is_lossy = any(it.allows_unclean_takeover or (is_transient and it.has_mode) for it in self.rules(queue))
+        is_lossy = any(it.allows_unclean_takeover or (is_transient and it.replicates_transient_queues) for it in self.rules(queue))
         return is_lossy and self.has_fault(since)
 
     def may_refuse(self, queue: str) -> bool:

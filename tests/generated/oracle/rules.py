@@ -55,12 +55,16 @@ class Rules:
     keys: Table
     # The table of the policy's mode.
     replication: Table
+    # Whether a policy has a leader locator. Unlike the argument, it selects the mode `mirror`.
+    has_locator: bool
 
     @classmethod
     def of(cls, queue: Queue, policy: Table) -> "Rules":
         if not matches(queue, policy):
             policy = {}
-        return cls(effective_keys(queue, policy), policy.get(policy.get("mode"), {}))
+        keys = policy.get("definition", {}) | queue.operator_policy.get("definition", {})
+        has_locator = "queue-leader-locator" in keys or "queue-master-locator" in keys
+        return cls(effective_keys(queue, policy), policy.get(policy.get("mode"), {}), has_locator)
 
     def get(self, key: str) -> Any:
         return self.keys.get(key)
@@ -116,6 +120,11 @@ class Rules:
         """Whether the policy or an argument decides about the replicas."""
         keys = ("ha-mode", "target-group-size", "initial-cluster-size", "quorum-initial-group-size")
         return bool(self.replication) or any(key in self.keys for key in keys)
+
+    @property
+    def replicates_transient_queues(self) -> bool:
+        """Any key that selects a mode does so, even if it leaves the number of replicas at its default."""
+        return self.has_mode or self.has_locator or self.synchronizes_manually
 
     @property
     def is_async(self) -> bool:
