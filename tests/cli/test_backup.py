@@ -78,3 +78,15 @@ class Backup(unittest.TestCase):
             self.addCleanup(os.close, terminal)
         self.assertEqual(run(node, "backup", "-", stdout=terminal).returncode, 2)
         self.assertEqual(run(node, "restore", "-", stdin=terminal).returncode, 2)
+
+    def test_a_stream_that_breaks_off_does_not_vouch_for_an_earlier_backup(self):
+        node = self.enterContext(Cluster(nodes=1)).nodes[0]
+        node.declare("orders")
+        # More than the buffers between the node and the reader hold.
+        node.publish("", "orders", [os.urandom(200_000) for _ in range(300)], confirm=True)
+        with subprocess.Popen([WARREN, "backup", "-", "--node", node.http], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as backup:
+            backup.stdout.read(100_000)
+            node.kill()
+            _, error = backup.communicate(timeout=60)
+        self.assertEqual(backup.returncode, 1)
+        self.assertIn(b"the backup is incomplete: ", error)

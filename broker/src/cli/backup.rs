@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use indicatif::{ProgressBar, ProgressStyle};
-use warren_backup_files::{self as backup, Scope, Summary, Unread};
+use warren_backup_files::{self as backup, BackupError, Scope, Summary, Unread};
 use warren_types::plural;
 
 use super::client::{Client, Target};
@@ -87,7 +87,14 @@ pub(super) fn as_file(stream: impl AsFd, name: &str) -> Result<File, CliError> {
 /// Makes a single attempt, because a stream cannot be written again.
 fn save_to_standard_output(args: &Args) -> Result<Summary, CliError> {
     output::divert_to_standard_error();
-    save(args, backup::Target::stream(as_file(io::stdout(), STANDARD_OUTPUT)?, STANDARD_OUTPUT))
+    let target = backup::Target::stream(as_file(io::stdout(), STANDARD_OUTPUT)?, STANDARD_OUTPUT);
+    match save(args, target) {
+        // The usual text vouches for a previous backup, which a shell's redirection may have truncated.
+        Err(CliError::Backup(BackupError::Broken(cause))) => {
+            Err(CliError::Failed(format!("the backup is incomplete: {cause}")))
+        }
+        saved => saved,
+    }
 }
 
 fn save_to_path(args: &Args) -> Result<Summary, CliError> {
