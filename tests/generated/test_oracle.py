@@ -295,6 +295,14 @@ class Deliveries(OracleTest):
                 story.deliver(1, "b", 6.5, redelivered=True).deliver(1, "a", late, redelivered=True)
                 self.expect(story, *rules)
 
+    def test_a_consumer_without_a_redelivered_flag_may_read_late_what_its_frozen_node_has_given_back(self) -> None:
+        for frozen, opened, flag, rules in (("node-1", 0, None, []), ("node-3", 0, None, ["duplicate"]),
+                                            ("node-1", 6.6, None, ["duplicate"]), ("node-1", 0, True, ["duplicate"])):
+            story = Story().publish(3).operate("freeze", 2, 6.8, nodes=[frozen])
+            story.session("a", opened=opened, attached=opened)
+            story.session("b", node="node-2")
+            self.expect(story.deliver(1, "b", 6.5, redelivered=flag).deliver(1, "a", 7, redelivered=flag), *rules)
+
     def test_an_acknowledgement_is_final_unless_its_node_fails(self) -> None:
         def story(failed: str) -> Story:
             return Story().publish(1).deliver(1, "a", 2).operate("kill", 3, 4, nodes=[failed]).deliver(1, "b", 5, redelivered=True)

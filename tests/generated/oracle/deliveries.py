@@ -32,6 +32,16 @@ def is_held(history: History, delivery: Delivery, time: float) -> bool:
     return min(delivery.settled, session.ended) > time and not history.is_disturbed(session, session.opened, time)
 
 
+def may_be_read_late(history: History, delivery: Delivery, successor: Delivery) -> bool:
+    """Whether the delivery may have waited in its client while the broker took it back and made the other, which was read first."""
+    session = history.sessions[delivery.session]
+    if successor.redelivered is False or session.opened > successor.time:
+        return False
+    if not delivery.redelivered and history.is_disturbed(session, session.opened, delivery.time):
+        return True
+    return session.ending != "closed" and history.may_be_dismissed(session, successor.time)
+
+
 def duplicates(journeys: Journeys) -> Iterator[Violation]:
     """Guarantees 4 and 6, and "Dead letters" in docs/applications/queues.md: a message returns only after a requeue, and is marked."""
     history = journeys.history
@@ -39,12 +49,7 @@ def duplicates(journeys: Journeys) -> Iterator[Violation]:
         name = deliveries[0].message
         for earlier, later in itertools.pairwise(deliveries):
             where = f"{name} from {queue.name} to {earlier.session}, and again to {later.session}"
-            session = history.sessions[later.session]
-            if earlier.redelivered and later.redelivered is False and history.is_disturbed(session, session.opened, later.time):
-                # The first delivery was read late, when its node had already given it back.
-                continue
-            if earlier.redelivered and session.ending != "closed" and history.may_be_dismissed(session, earlier.time):
-                # The same, after a consumer timeout or an operator's disconnect.
+            if may_be_read_late(history, later, earlier):
                 continue
             if earlier.verdict in REMOVING and history.is_certain(earlier):
                 yield Violation("duplicate", f"{where} after its {earlier.verdict}")
