@@ -8,7 +8,7 @@ import unittest
 
 import pika
 from tests.cli.test_removals import QUESTION, Terminal
-from tests.support.cluster import TIMEOUT, WARREN, Cluster, Node, eventually
+from tests.support.cluster import TIMEOUT, WARREN, Cluster, Node, NotYet, eventually
 
 LOAD = ("--rate", "50", "--before", "200ms", "--after", "200ms")
 PID = "$(cat {data}/$0/pid)"
@@ -182,14 +182,22 @@ class Containment(OnCluster):
     def setUp(self) -> None:
         super().setUp()
         self.other.apply("policy = []")
+        for queue in self.other.get("/api/queues"):
+            self.other.status("DELETE", f"/api/queues/%2F/{queue['name']}")
         for node in (self.node, self.other):
             with node.channel() as channel:
                 channel.queue_declare("application", durable=True)
                 channel.queue_bind("application", "amq.fanout")
 
     def tearDown(self) -> None:
+        def is_clean(node: Node) -> bool:
+            names = [queue["name"] for queue in node.get("/api/queues")]
+            if names != ["application"]:
+                raise NotYet(f"{node.name} has {names}")
+            return True
+
         for node in (self.node, self.other):
-            eventually("removed", lambda node=node: [queue["name"] for queue in node.get("/api/queues")] == ["application"])
+            eventually("removed", lambda node=node: is_clean(node))
             with node.channel() as channel:
                 self.assertEqual(channel.queue_purge("application").method.message_count, 0)
 
@@ -210,6 +218,8 @@ class Containment(OnCluster):
         self.node.apply(self.shovel(self.other.uri))
         self.linked(0)
         self.assertIn("would shovel the drill's messages", self.drill(1, "drain", "--data", self.cluster.data).stderr)
+        # A shovel that is still starting would declare its destination after the cleanup.
+        eventually("stopped", lambda: not any(node.get("/api/shovels") for node in self.cluster.nodes))
         for queue in self.other.get("/api/queues"):
             if queue["name"] != "application":
                 self.assertEqual(queue["ready"], 0)
