@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use warren_catalog::health::Path;
 use warren_types::NodeId;
 
 use crate::config::{TICK, Timing};
@@ -49,6 +50,27 @@ pub(crate) fn time_for_writes(write_time: Duration) -> Duration {
     WRITES_PER_ELECTION * write_time.min(MAX_TIMEOUT)
 }
 
+/// The latency of the slowest disk in the fastest majority that includes this node. `others` are those of the other voters
+/// that it reaches. If they are too few, no wait helps, and only its own disk counts.
+fn slowest_of_majority(own: Duration, mut others: Vec<Duration>, voters: usize) -> Duration {
+    others.sort_unstable();
+    let needed = others.get(..voters / 2).unwrap_or_default();
+    needed.iter().copied().fold(own, Duration::max)
+}
+
+/// The latency of the disks that this node's election depends on. A retry that came sooner would overtake their votes.
+fn election_write_time(core: &Core, voters: &BTreeSet<NodeId>, live: &BTreeSet<NodeId>) -> Duration {
+    let own = core.own_report();
+    let is_broken = |node| matches!(own.paths.get(node), Some(Path::Silent | Path::Refused | Path::DropsLargePackets));
+    let health = core.health.latest();
+    let write_time = |node: &NodeId| {
+        let reports = health.reports.iter().filter(|(process, _)| process.node == *node);
+        reports.filter_map(|(_, report)| report.sync).max().unwrap_or_default()
+    };
+    let reached = voters.intersection(live).filter(|node| **node != core.node() && !is_broken(*node));
+    slowest_of_majority(own.sync.unwrap_or_default(), reached.map(write_time).collect(), voters.len())
+}
+
 /// This node's view of the catalog's leader and voters at one instant.
 struct Observation {
     now: Instant,
@@ -66,7 +88,7 @@ struct Observation {
     last_contact: Instant,
     /// See [`crate::delays`].
     allowance: Duration,
-    /// How long a write to this node's disk takes.
+    /// See [`election_write_time`].
     write_time: Duration,
     /// Whether a voter has rejected this node because of its shorter log since the last poll.
     log_is_behind: bool,
@@ -154,7 +176,7 @@ impl ElectionTimer {
         let earliest = match observed.leader {
             Some(leader) => {
                 let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
-                // Raft sends nothing while it writes, and the leader's disk may be as slow as this node's.
+                // Raft sends nothing while it writes, and the leader's disk may be as slow as the voters'.
                 let silent_at = observed.last_contact.max(self.awake) + self.silence + observed.allowance + writes;
                 if leader == observed.me || !(gone || now >= silent_at) {
                     self.since = None;
@@ -220,16 +242,17 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let has_quorum = core.sees_majority();
-        let write_time = core.own_report().sync.unwrap_or_default();
+        let voters: BTreeSet<NodeId> = metrics.borrow().membership_config.voter_ids().map(NodeId).collect();
+        let live_nodes = live.borrow_and_update().iter().map(|process| process.node).collect();
+        let write_time = election_write_time(&core, &voters, &live_nodes);
         let observed = {
             let metrics = metrics.borrow_and_update();
-            let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
             Observation {
                 now: Instant::now(),
                 me: core.node(),
                 has_quorum,
-                voters,
-                live: live.borrow_and_update().iter().map(|process| process.node).collect(),
+                voters: metrics.membership_config.voter_ids().map(NodeId).collect(),
+                live: live_nodes,
                 leader: metrics.current_leader.map(NodeId),
                 has_crashed: metrics.current_leader.is_some_and(|leader| core.liveness.has_crashed(NodeId(leader))),
                 vote: (metrics.vote.leader_id.term, NodeId(metrics.vote.leader_id.node_id)),
