@@ -23,7 +23,6 @@ use warren_types::NodeId;
 use crate::config::{TICK, Timing};
 use crate::core::Core;
 use crate::join::has_own_membership;
-use crate::raft::Raft;
 use crate::{clock, succession};
 
 /// The delay between the campaigns of consecutive voters, which avoids split votes.
@@ -41,34 +40,15 @@ const WRITES_PER_ELECTION: u32 = 4;
 const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
 /// An impaired node leaves the election to the others for this long.
 const IMPAIRED_DELAY: Duration = Duration::from_secs(1);
+/// The same for a node whose large packets reach no majority. It could win, since votes are small, but not send its log.
+const LARGE_PACKETS_DELAY: Duration = Duration::from_secs(20);
 /// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time that the writes of an election take on a disk with this latency. Once a node has registered, its
+/// The time that the writes of an election take on a node with this write time. Once a node has registered, its
 /// [allowance](crate::delays) learns of slow disks only from renewals of leases, and there are none without a leader.
 pub(crate) fn time_for_writes(write_time: Duration) -> Duration {
     WRITES_PER_ELECTION * write_time.min(MAX_TIMEOUT)
-}
-
-/// The latency of the slowest disk in the fastest majority that includes this node. `others` are those of the other voters
-/// that it reaches. If they are too few, no wait helps, and only its own disk counts.
-fn slowest_of_majority(own: Duration, mut others: Vec<Duration>, voters: usize) -> Duration {
-    others.sort_unstable();
-    let needed = others.get(..voters / 2).unwrap_or_default();
-    needed.iter().copied().fold(own, Duration::max)
-}
-
-/// The latency of the disks that this node's election depends on. A retry that came sooner would overtake their votes.
-fn election_write_time(core: &Core, voters: &BTreeSet<NodeId>, live: &BTreeSet<NodeId>) -> Duration {
-    let own = core.own_report();
-    let is_broken = |node| matches!(own.paths.get(node), Some(Path::Silent | Path::Refused | Path::DropsLargePackets));
-    let health = core.health.latest();
-    let write_time = |node: &NodeId| {
-        let reports = health.reports.iter().filter(|(process, _)| process.node == *node);
-        reports.filter_map(|(_, report)| report.sync).max().unwrap_or_default()
-    };
-    let reached = voters.intersection(live).filter(|node| **node != core.node() && !is_broken(*node));
-    slowest_of_majority(own.sync.unwrap_or_default(), reached.map(write_time).collect(), voters.len())
 }
 
 /// This node's view of the catalog's leader and voters at one instant.
@@ -88,7 +68,7 @@ struct Observation {
     last_contact: Instant,
     /// See [`crate::delays`].
     allowance: Duration,
-    /// See [`election_write_time`].
+    /// This node's own. A slow voter makes the others wait by withholding its [support](crate::succession).
     write_time: Duration,
     /// Whether a voter has rejected this node because of its shorter log since the last poll.
     log_is_behind: bool,
@@ -176,7 +156,7 @@ impl ElectionTimer {
         let earliest = match observed.leader {
             Some(leader) => {
                 let gone = self.seen.contains(&leader) && !observed.live.contains(&leader);
-                // Raft sends nothing while it writes, and the leader's disk may be as slow as the voters'.
+                // Raft sends nothing while it writes, and the leader's disk may be as slow as this node's.
                 let silent_at = observed.last_contact.max(self.awake) + self.silence + observed.allowance + writes;
                 if leader == observed.me || !(gone || now >= silent_at) {
                     self.since = None;
@@ -222,15 +202,25 @@ impl ElectionTimer {
     }
 }
 
-/// Whether a majority supports an election that is due, and no other has begun meanwhile.
+/// How long this node leaves an election to nodes that would be better leaders.
+fn head_start_of_others(core: &Core, voters: &BTreeSet<NodeId>) -> Duration {
+    let paths = core.own_report().paths;
+    let unreached = voters.iter().filter(|node| paths.get(node) == Some(&Path::DropsLargePackets)).count();
+    if unreached * 2 >= voters.len() {
+        LARGE_PACKETS_DELAY
+    } else if core.health.latest().assessment.impaired.contains_key(&core.process()) {
+        IMPAIRED_DELAY
+    } else {
+        Duration::ZERO
+    }
+}
+
+/// Whether this node may campaign, and a majority supports an election.
 async fn may_campaign(core: &Arc<Core>, timer: &ElectionTimer, observed: &Observation) -> bool {
-    let is_impaired = core.health.latest().assessment.impaired.contains_key(&core.process());
-    if is_impaired && timer.since.is_some_and(|since| since.elapsed() < IMPAIRED_DELAY) {
+    if timer.since.is_some_and(|since| since.elapsed() < head_start_of_others(core, &observed.voters)) {
         return false;
     }
-    let vote = |raft: &Raft| raft.server_metrics().borrow().vote;
-    let before = core.raft().map(vote);
-    succession::has_support(core, &observed.voters).await && core.raft().map(vote) == before
+    succession::has_support(core, &observed.voters, observed.has_crashed).await
 }
 
 /// Starts elections when they are due, until membership stops. `led` is whether this node was the leader when it last
@@ -242,12 +232,11 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let has_quorum = core.sees_majority();
-        let voters: BTreeSet<NodeId> = metrics.borrow().membership_config.voter_ids().map(NodeId).collect();
         let live_nodes = live.borrow_and_update().iter().map(|process| process.node).collect();
-        let write_time = election_write_time(&core, &voters, &live_nodes);
-        let observed = {
+        let write_time = core.own_report().write_time();
+        let (vote, observed) = {
             let metrics = metrics.borrow_and_update();
-            Observation {
+            let observed = Observation {
                 now: Instant::now(),
                 me: core.node(),
                 has_quorum,
@@ -260,14 +249,17 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
                 allowance: core.delays.allowance(),
                 write_time,
                 log_is_behind: core.succession.take_log_is_behind(),
-            }
+            };
+            (metrics.vote, observed)
         };
+        core.succession.observe_vote(vote);
         if core.lifecycle.is_stopping() {
             return;
         }
         let until = match timer.poll(&observed) {
             Next::Campaign if !has_own_membership(&core).await => observed.now + POLL_INTERVAL,
-            Next::Campaign if !may_campaign(&core, &timer, &observed).await => {
+            // Both checks may take long, and meanwhile another election may begin or the last one may succeed.
+            Next::Campaign if !may_campaign(&core, &timer, &observed).await || metrics.borrow().vote != vote => {
                 timer.campaigned = None;
                 Instant::now() + POLL_INTERVAL
             }

@@ -103,7 +103,7 @@ impl Peers {
     }
 
     /// A client with a connection of its own, which sends no keep-alives. See [`Self::client`].
-    pub(crate) fn probe_client(&self, node: NodeId) -> Option<Client> {
+    pub(crate) fn separate_client(&self, node: NodeId) -> Option<Client> {
         Some(connect_to(endpoint(&self.address(node)?)?, &self.trust, self.connect_timeout))
     }
 

@@ -242,9 +242,10 @@ impl Catalog for Service {
     }
 
     async fn pre_vote(&self, request: Request<Payload>) -> Result<Response<Nothing>, Status> {
-        match self.core.supports_election(self.sender(request)?).await {
+        let last_log_id = postcard::from_bytes(&request.get_ref().body).ok();
+        match self.core.supports_election(self.sender(request)?, last_log_id).await {
             true => Ok(Response::new(Nothing {})),
-            false => Err(Status::aborted("the catalog has a leader")),
+            false => Err(Status::aborted("this node does not support the election")),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Keeps the catalog's leadership with a node that can exercise it (§6.13). openraft has neither of the two mechanisms.
 //!
 //! * A *pre-vote* precedes every election. A node that has lost only its own connection to the leader finds no support,
-//!   so it does not raise its term, which would depose that leader.
+//!   so it does not raise its term, which would depose that leader. Neither does a node whose log is too short,
+//!   or that would overtake an election for which a slow voter is still writing.
 //! * A leader that is impaired, or worse connected than another voter, *gives way* to that voter. A leader that stops
 //!   gives way too, so that the other nodes keep their leases.
 //!
@@ -17,14 +18,19 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
+use warren_catalog::health::MAX_LEASE_GAP;
+use warren_peer::catalog::Payload;
 use warren_types::NodeId;
 
 use crate::core::Core;
-use crate::elections::MARGIN;
+use crate::elections::{MARGIN, time_for_writes};
 use crate::heartbeats;
+use crate::raft::log::Log;
 use crate::raft::machine::Catalog;
+use crate::raft::{LogId, Vote};
 
-/// How long a leader waits for its successor to have the whole log. Without it, the successor may lose the election.
+/// How long a leader waits for its successor to have the whole log, besides its own writes. Without the log, the successor
+/// may lose the election.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a leader stays silent for its successor's election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +41,8 @@ pub(crate) struct Succession {
     is_giving_way: AtomicBool,
     append_lock: Mutex<()>,
     log_is_behind: AtomicBool,
+    /// Raft's vote, and when it was first observed.
+    vote: parking_lot::Mutex<Option<(Vote, Instant)>>,
 }
 
 impl Succession {
@@ -51,9 +59,17 @@ impl Succession {
         self.is_giving_way.store(false, Relaxed);
     }
 
-    /// Held for each write to Raft's log. A leader that steps down holds it, so that its successor can catch up.
+    /// Held for each write to Raft's log. A leader that gives way holds it, so that its successor can catch up.
     pub(crate) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
         self.append_lock.lock().await
+    }
+
+    /// Records Raft's current vote, and returns its age. The vote changes with each election, and again with its result.
+    pub(crate) fn observe_vote(&self, current: Vote) -> Duration {
+        let mut known = self.vote.lock();
+        known.take_if(|(vote, _)| *vote != current);
+        let (_, since) = known.get_or_insert_with(|| (current, Instant::now()));
+        since.elapsed()
     }
 
     /// Records that a voter with a longer catalog log has rejected this node's vote request.
@@ -68,14 +84,31 @@ impl Succession {
 }
 
 impl Core {
-    /// Whether this node has lost its leader too.
-    pub(crate) async fn supports_election(&self, candidate: NodeId) -> bool {
+    /// The ID of the last entry of this node's log. `None` if the log is empty or unreadable.
+    fn last_log_id(&self) -> Option<LogId> {
+        Log::new(self.database.clone()).last_log_id().ok().flatten()
+    }
+
+    /// Whether this node has lost its leader too, and the last election has had its time. A candidate that names the last
+    /// entry of its log must also be able to get this node's vote.
+    pub(crate) async fn supports_election(&self, candidate: NodeId, last_log_id: Option<LogId>) -> bool {
+        if last_log_id.is_some() && last_log_id < self.last_log_id() {
+            return false;
+        }
+        let Some(vote) = self.raft().map(|raft| raft.server_metrics().borrow().vote) else { return false };
+        let vote_age = self.succession.observe_vote(vote);
+        let write_time = self.own_report().write_time();
+        // The candidates' backoff covers shorter writes, and after a crash all voters must campaign at the same time.
+        if write_time > self.delays.harmless && vote_age < time_for_writes(write_time) {
+            return false;
+        }
         let timing = &self.config.timing;
         let silence = (timing.silence + self.delays.allowance()) / 2;
         let Some(leader) = self.leader().filter(|leader| *leader != candidate) else { return true };
         if leader == self.node() {
-            let expired_for = self.lease.expired_for();
-            return self.succession.is_giving_way() || expired_for >= silence;
+            // A new leader's lease has expired under its predecessor.
+            let has_had_time = vote_age >= MAX_LEASE_GAP + self.delays.allowance();
+            return self.succession.is_giving_way() || (has_had_time && self.lease.expired_for() >= silence);
         }
         // The candidate may have noticed the leader's end slightly earlier.
         let mut changes = self.liveness.changes();
@@ -124,17 +157,20 @@ fn is_staying(catalog: &Catalog, node: NodeId) -> bool {
     state.node(node).is_some_and(|it| !it.stopping) && !state.balancing().decommissions().contains_key(&node)
 }
 
-/// Whether a majority of the voters supports an election.
-pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> bool {
+/// Whether a majority of the voters supports an election. After the leader's crash, the logs do not count: a voter that
+/// cannot win campaigns too, in order to end its Raft lease.
+pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>, has_crashed: bool) -> bool {
     if let Some(raft) = core.raft() {
         // Raft reports the addresses only when it first sends to them.
         for (id, node) in raft.server_metrics().borrow().membership_config.nodes() {
             core.peers.set_joined_address(NodeId(*id), &node.addr);
         }
     }
+    let last_log_id = if has_crashed { None } else { core.last_log_id() };
+    let body = last_log_id.and_then(|id| postcard::to_stdvec(&id).ok()).unwrap_or_default();
     let ask = |node: &NodeId| {
         let mut client = core.peers.client(*node).ok()?;
-        let request = core.peers.request_to(*node);
+        let request = Payload { body: body.clone().into(), ..core.peers.request_to(*node) };
         // Releases up to 0.4.0 know no pre-vote.
         Some(async move { client.pre_vote(request).await.map_or_else(|it| it.code() == Code::Unimplemented, |_| true) })
     };
@@ -154,9 +190,6 @@ pub(crate) async fn has_support(core: &Arc<Core>, voters: &BTreeSet<NodeId>) -> 
 pub(crate) async fn step_down(core: &Core) {
     let Some((raft, successor)) = core.raft().zip(core.leading().and_then(|_| core.successor())) else { return };
     let transfer = async {
-        let _guard = core.succession.lock_appends().await;
-        // After this round trip, the metrics include every write that Raft has accepted.
-        core.handles.read_index().await.ok()?;
         give_way(core, successor).await;
         if core.leading().is_some() {
             return None;
@@ -181,22 +214,32 @@ pub(crate) async fn step_down(core: &Core) {
 
 /// Makes another voter the leader. Returns when it is, or the attempt has failed.
 pub(crate) async fn give_way(core: &Core, to: NodeId) {
-    let (Some(raft), Ok(mut client)) = (core.raft(), core.peers.client(to)) else { return };
+    // On Raft's connection, the request could wait behind an entry that the faulty network does not carry.
+    let (Some(raft), Some(mut client)) = (core.raft(), core.peers.separate_client(to)) else { return };
     let mut metrics = raft.metrics();
+    let _guard = core.succession.lock_appends().await;
+    let catch_up = async {
+        // After this round trip, the metrics include every write that Raft has accepted.
+        let _ = core.handles.read_index().await;
+        let has_log = metrics.wait_for(|metrics| {
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
+            matched.map(|id| id.index) >= metrics.last_log_index
+        });
+        let _ = has_log.await;
+    };
+    let _ = core.delays.timeout(CATCH_UP_TIMEOUT + time_for_writes(core.own_report().write_time()), catch_up).await;
     let deadline = Instant::now() + ELECTION_TIMEOUT;
-    let has_log = metrics.wait_for(|metrics| {
-        let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
-        matched.map(|id| id.index) >= metrics.last_log_index
-    });
-    let _ = timeout(CATCH_UP_TIMEOUT, has_log).await.map(drop);
     // The voters reject a candidate as long as they hear from this leader.
     core.succession.begin_giving_way();
     // Among up to three voters, this node's vote completes the majority. The others vote when their Raft leases end.
     if core.voters().len() > 3 {
         tokio::time::sleep(core.config.timing.raft_lease + MARGIN).await;
     }
-    if timeout_at(deadline, client.take_over(core.peers.request_to(to))).await.is_ok_and(|asked| asked.is_ok()) {
-        let _ = timeout_at(deadline, metrics.wait_for(|metrics| !metrics.state.is_leader())).await.map(drop);
-    }
+    let transfer = async {
+        if client.take_over(core.peers.request_to(to)).await.is_ok() {
+            let _ = metrics.wait_for(|metrics| !metrics.state.is_leader()).await;
+        }
+    };
+    let _ = core.delays.timeout_at(deadline, transfer).await;
     core.succession.end_giving_way();
 }

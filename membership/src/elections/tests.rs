@@ -271,14 +271,3 @@ fn the_node_with_the_longest_log_is_eventually_elected() {
     }
     assert!(slowest.0 < 7_000, "{slowest:?}");
 }
-
-#[test]
-fn a_slow_disk_prolongs_an_election_only_if_the_majority_needs_it() {
-    let fast = Duration::from_millis(3);
-    let slow = Duration::from_millis(1200);
-    assert_eq!(slowest_of_majority(fast, vec![slow, fast], 5), slow);
-    assert_eq!(slowest_of_majority(fast, vec![slow, fast, fast], 5), fast);
-    assert_eq!(slowest_of_majority(fast, vec![slow], 5), fast);
-    assert_eq!(slowest_of_majority(slow, vec![fast, fast], 3), slow);
-    assert_eq!(slowest_of_majority(fast, Vec::new(), 1), fast);
-}

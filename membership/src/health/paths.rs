@@ -111,7 +111,7 @@ pub(super) async fn probe_all(core: Arc<Core>) {
 async fn follow(core: Arc<Core>, node: NodeId) {
     let paths = &core.health.paths;
     loop {
-        let Some(mut client) = core.peers.probe_client(node) else {
+        let Some(mut client) = core.peers.separate_client(node) else {
             clock::tick(INTERVAL).await;
             continue;
         };

@@ -62,7 +62,7 @@ impl Log {
     /// # Errors
     /// If the disk cannot be read.
     pub(crate) fn is_pristine(&self) -> Result<bool, StorageError> {
-        Ok(self.get::<Vote>(VOTE)?.is_none() && self.last()?.is_none() && self.get::<LogId>(PURGED)?.is_none())
+        Ok(self.get::<Vote>(VOTE)?.is_none() && self.last_log_id()?.is_none())
     }
 
     /// Forces a node that was the leader when it stopped to win a new election. Returns whether it was the leader.
@@ -117,6 +117,14 @@ impl Log {
         let family = family(self.db(), STATE)?;
         let value = self.db().get_pinned_cf(family, key).map_err(|error| read_error(&error))?;
         value.map(|bytes| decode(&bytes)).transpose()
+    }
+
+    /// The ID of the last entry, even if it is purged.
+    ///
+    /// # Errors
+    /// If the disk cannot be read.
+    pub(crate) fn last_log_id(&self) -> Result<Option<LogId>, StorageError> {
+        Ok(self.last()?.or(self.get(PURGED)?))
     }
 
     fn last(&self) -> Result<Option<LogId>, StorageError> {
@@ -189,9 +197,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let last_purged_log_id = self.get(PURGED)?;
-        let last_log_id = self.last()?.or(last_purged_log_id);
-        Ok(LogState { last_purged_log_id, last_log_id })
+        Ok(LogState { last_purged_log_id: self.get(PURGED)?, last_log_id: self.last_log_id()? })
     }
 
     async fn get_log_reader(&mut self) -> Self {

@@ -17,14 +17,17 @@ use warren_types::NodeId;
 
 use super::TypeConfig;
 use crate::core::Core;
+use crate::delays::MAX_ALLOWANCE;
 use crate::elections::time_for_writes;
 use crate::forks::Call;
 use crate::heartbeats::Carrier;
 
 /// The retry delay for an unreachable node.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The timeout of an append or a vote, without the receiver's writes.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of an append, without the receiver's writes.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// Nothing waits for this timeout, and a vote counts however late it arrives.
+const VOTE_TIMEOUT: Duration = MAX_ALLOWANCE;
 /// The timeout for one chunk of a snapshot, including its fsync at the receiver.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -50,24 +53,24 @@ pub(crate) struct Connection {
 type Failed<E> = RPCError<u64, BasicNode, E>;
 
 impl Connection {
-    /// The latency of the receiver's disk, as it reports it.
+    /// The receiver's write time, as it reports it.
     fn write_time(&self) -> Duration {
         let Some(roster) = self.core.handles.roster() else { return Duration::ZERO };
         let roster = roster.borrow();
         let of_target = roster.iter().filter(|(process, _)| process.node == self.target);
-        of_target.filter_map(|(_, seen)| seen.report.sync).max().unwrap_or_default()
+        of_target.map(|(_, seen)| seen.report.write_time()).max().unwrap_or_default()
     }
 
     async fn call<Q: Serialize, A: DeserializeOwned, E: std::error::Error>(
         &self,
         call: Call,
         request: &Q,
+        timeout: Duration,
     ) -> Result<A, Failed<E>> {
         let unreachable = |error: &dyn std::error::Error| {
             RPCError::Unreachable(Unreachable::new(&AnyError::error(error.to_string())))
         };
         let body = postcard::to_stdvec(request).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let timeout = if matches!(call, Call::Snapshot) { SNAPSHOT_TIMEOUT } else { TIMEOUT };
         let timeout = timeout + time_for_writes(self.write_time());
         let response = self.core.delays.timeout(timeout, self.core.call(self.target, call, body)).await;
         let response = response.map_err(|elapsed| RPCError::Network(NetworkError::new(&elapsed)))?;
@@ -86,7 +89,7 @@ impl RaftNetwork<TypeConfig> for Connection {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("this leader is giving way"))));
         }
         let began = Instant::now();
-        let response = self.call(Call::Append, &request).await?;
+        let response = self.call(Call::Append, &request, APPEND_TIMEOUT).await?;
         if began.elapsed() <= self.core.config.timing.tolerance {
             self.core.heartbeats.record(self.target, Carrier::Append);
         }
@@ -98,7 +101,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: InstallSnapshotRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Failed<RaftError<u64, InstallSnapshotError>>> {
-        let response: SnapshotAnswer = self.call(Call::Snapshot, &request).await?;
+        let response: SnapshotAnswer = self.call(Call::Snapshot, &request, SNAPSHOT_TIMEOUT).await?;
         response.map_err(|error| {
             RPCError::RemoteError(openraft::error::RemoteError::new(self.target.0, RaftError::APIError(error)))
         })
@@ -109,7 +112,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, Failed<RaftError<u64>>> {
-        let response: VoteResponse<u64> = self.call(Call::Vote, &request).await?;
+        let response: VoteResponse<u64> = self.call(Call::Vote, &request, VOTE_TIMEOUT).await?;
         if response.last_log_id > request.last_log_id {
             self.core.succession.note_log_is_behind();
         }

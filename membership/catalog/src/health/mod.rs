@@ -58,6 +58,12 @@ pub struct Report {
 }
 
 impl Report {
+    /// How long the node takes for a write: the latency of its disk, and its usual wait for a CPU afterwards.
+    #[must_use]
+    pub fn write_time(&self) -> Duration {
+        self.sync.unwrap_or_default().saturating_add(self.scheduling.recurring)
+    }
+
     /// The longest time for which the node has, or may have, recently been kept from running.
     fn possible_delay(&self) -> Duration {
         self.scheduling.longest.max(self.overdue)
