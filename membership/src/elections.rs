@@ -204,9 +204,9 @@ impl ElectionTimer {
 
 /// How long this node leaves an election to nodes that would be better leaders.
 fn head_start_of_others(core: &Core, voters: &BTreeSet<NodeId>) -> Duration {
-    let paths = core.own_report().paths;
-    let unreached = voters.iter().filter(|node| paths.get(node) == Some(&Path::DropsLargePackets)).count();
-    if unreached * 2 >= voters.len() {
+    let own = core.own_report();
+    let loses_large_packets = own.paths.values().any(|path| *path == Path::DropsLargePackets);
+    if loses_large_packets && !own.reaches_majority(core.node(), voters) {
         LARGE_PACKETS_DELAY
     } else if core.health.latest().assessment.impaired.contains_key(&core.process()) {
         IMPAIRED_DELAY

@@ -131,6 +131,7 @@ impl Catalog for Service {
 
     async fn vote(&self, request: Request<Payload>) -> Result<Response<Payload>, Status> {
         let rpc = self.payload(request, |rpc: &VoteRequest<u64>| Some(rpc.vote.leader_id.term))?;
+        let _guard = self.core.succession.begin_voting().await;
         if !crate::join::has_own_membership(&self.core).await {
             return Err(Status::unavailable("this node has a new disk, and has not caught up yet"));
         }

@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
@@ -43,6 +43,8 @@ pub(crate) struct Succession {
     log_is_behind: AtomicBool,
     /// Raft's vote, and when it was first observed.
     vote: parking_lot::Mutex<Option<(Vote, Instant)>>,
+    /// Shared by the vote requests that are being handled.
+    voting: RwLock<()>,
 }
 
 impl Succession {
@@ -59,7 +61,7 @@ impl Succession {
         self.is_giving_way.store(false, Relaxed);
     }
 
-    /// Held for each write to Raft's log. A leader that gives way holds it, so that its successor can catch up.
+    /// Held while proposals are added to Raft's log. A leader that gives way holds it, so that its successor can catch up.
     pub(crate) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
         self.append_lock.lock().await
     }
@@ -70,6 +72,15 @@ impl Succession {
         known.take_if(|(vote, _)| *vote != current);
         let (_, since) = known.get_or_insert_with(|| (current, Instant::now()));
         since.elapsed()
+    }
+
+    /// Held while a vote request is handled. Raft shows the new vote only once it is on disk.
+    pub(crate) async fn begin_voting(&self) -> RwLockReadGuard<'_, ()> {
+        self.voting.read().await
+    }
+
+    fn is_voting(&self) -> bool {
+        self.voting.try_write().is_err()
     }
 
     /// Records that a voter with a longer catalog log has rejected this node's vote request.
@@ -98,8 +109,9 @@ impl Core {
         let Some(vote) = self.raft().map(|raft| raft.server_metrics().borrow().vote) else { return false };
         let vote_age = self.succession.observe_vote(vote);
         let write_time = self.own_report().write_time();
+        let is_in_election = self.succession.is_voting() || vote_age < time_for_writes(write_time);
         // The candidates' backoff covers shorter writes, and after a crash all voters must campaign at the same time.
-        if write_time > self.delays.harmless && vote_age < time_for_writes(write_time) {
+        if is_in_election && write_time > self.delays.harmless {
             return false;
         }
         let timing = &self.config.timing;
@@ -130,7 +142,19 @@ impl Core {
         let paths = self.own_report().paths;
         let answers = |node: &NodeId| paths.get(node).is_some_and(|path| path.is_answered());
         let voters = self.voters();
-        better.into_iter().find(|node| voters.contains(node) && answers(node) && is_staying(&self.catalog, *node))
+        let mut candidates = better.into_iter().chain(self.last_resorts(&voters));
+        candidates.find(|node| voters.contains(node) && answers(node) && is_staying(&self.catalog, *node))
+    }
+
+    /// The nodes that reach a majority, however impaired they are, if this leader has lost its own. It cannot wait for an
+    /// election, because the voters that still hear it support none.
+    fn last_resorts(&self, voters: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        if self.lease.expired_for() < MAX_LEASE_GAP || self.own_report().reaches_majority(self.node(), voters) {
+            return Vec::new();
+        }
+        let latest = self.health.latest();
+        let connected = latest.reports.iter().filter(|(process, report)| report.reaches_majority(process.node, voters));
+        connected.map(|(process, _)| process.node).collect()
     }
 
     /// The voter that should lead the catalog after this leader has stopped. `None` if no majority remains.
@@ -218,9 +242,12 @@ pub(crate) async fn give_way(core: &Core, to: NodeId) {
     let (Some(raft), Some(mut client)) = (core.raft(), core.peers.separate_client(to)) else { return };
     let mut metrics = raft.metrics();
     let _guard = core.succession.lock_appends().await;
+    if core.leading().is_none() {
+        return;
+    }
     let catch_up = async {
-        // After this round trip, the metrics include every write that Raft has accepted.
-        let _ = core.handles.read_index().await;
+        // After the read, the metrics include every write that Raft has accepted. The echo opens the connection.
+        let _ = tokio::join!(core.handles.read_index(), client.echo(core.peers.request_to(to)));
         let has_log = metrics.wait_for(|metrics| {
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
             matched.map(|id| id.index) >= metrics.last_log_index

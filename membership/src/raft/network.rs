@@ -26,7 +26,7 @@ use crate::heartbeats::Carrier;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout of an append, without the receiver's writes.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Nothing waits for this timeout, and a vote counts however late it arrives.
+/// Long, because the next election does not wait for it, and a late vote still counts until then.
 const VOTE_TIMEOUT: Duration = MAX_ALLOWANCE;
 /// The timeout for one chunk of a snapshot, including its fsync at the receiver.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);

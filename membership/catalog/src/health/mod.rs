@@ -64,6 +64,13 @@ impl Report {
         self.sync.unwrap_or_default().saturating_add(self.scheduling.recurring)
     }
 
+    /// Whether large packets of the reporting node, `own`, reach a majority of `nodes`.
+    #[must_use]
+    pub fn reaches_majority(&self, own: NodeId, nodes: &BTreeSet<NodeId>) -> bool {
+        let works = |node: &NodeId| matches!(self.paths.get(node), Some(Path::RoundTrip(_) | Path::Lossy(_)));
+        nodes.iter().filter(|node| **node == own || works(node)).count() * 2 > nodes.len()
+    }
+
     /// The longest time for which the node has, or may have, recently been kept from running.
     fn possible_delay(&self) -> Duration {
         self.scheduling.longest.max(self.overdue)

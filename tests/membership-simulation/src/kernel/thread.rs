@@ -13,7 +13,7 @@ const WALL_CLOCK_ORIGIN: Duration = Duration::from_secs(1_800_000_000);
 thread_local! {
     /// The monotonic clock of the machine that this thread belongs to at present.
     static CLOCK: Cell<Option<Duration>> = const { Cell::new(None) };
-    /// How long this thread's next sync of a file takes.
+    /// How long each of this thread's syncs of a file takes.
     static SYNC_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn set_clock(reading: Duration) {
     CLOCK.set(Some(reading));
 }
 
-/// Makes this thread's clock advance by this much during its next sync of a file.
+/// Makes this thread's clock advance by this much during each sync of a file.
 pub(crate) fn set_sync_time(time: Duration) {
     SYNC_TIME.set(time);
 }
@@ -48,7 +48,7 @@ pub(super) fn wall_clock() -> Option<Duration> {
 }
 
 pub(super) fn sync() {
-    CLOCK.set(monotonic().map(|reading| reading + SYNC_TIME.take()));
+    CLOCK.set(monotonic().map(|reading| reading + SYNC_TIME.get()));
 }
 
 pub(super) fn fill_random(buffer: &mut [u8]) {
