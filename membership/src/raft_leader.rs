@@ -162,11 +162,14 @@ impl Core {
                     state.name_of(process.node)
                 )));
             }
-            self.grants.change(|table| {
-                table.begin_term(term, clock::now());
+            let grant = self.grants.change(|table| {
+                let now = clock::now();
+                table.begin_term(term, now);
                 table.applied(process, applied);
-                table.request(process, clock::now())
-            })
+                (!table.is_left_behind(process, now)).then(|| table.request(process, now))
+            });
+            let lags = || format!("{} has not caught up with the catalog", state.name_of(process.node));
+            grant.ok_or_else(|| Denied::Unavailable(lags()))?
         };
         let period = self.config.timing.renewal();
         let delay = rounds::delay(period, clock::since_shared_tick(period));

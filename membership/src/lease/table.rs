@@ -71,6 +71,15 @@ impl LeaseTable {
         }
     }
 
+    /// Whether a process has still not applied the read index of a lease that no extension could save. It cannot use further
+    /// leases either, but each change of the catalog would wait for them to expire.
+    pub(crate) fn is_left_behind(&self, process: Process, now: Moment) -> bool {
+        let Some(holder) = self.holders.get(&process.member()) else { return false };
+        let is_missed =
+            |grant: &Grant| grant.read_index > holder.applied && now.since(grant.start) >= self.wait(MAX_ALLOWANCE);
+        holder.boot == process.boot && holder.grants.iter().any(is_missed)
+    }
+
     /// Records a lease request. The grant counts from now, before its read index is taken, so that a change committed
     /// in between waits for the requesting node.
     pub(crate) fn request(&mut self, process: Process, now: Moment) -> GrantId {
@@ -223,6 +232,20 @@ mod tests {
         assert!(blocked(&table, 1, now, &[(1, 1)]).is_some());
         table.refuse(grant);
         assert_eq!(blocked(&table, 1, now, &[(1, 1)]), None);
+    }
+
+    #[test]
+    fn a_process_is_left_behind_from_the_longest_lease_until_it_catches_up() {
+        let mut table = table();
+        let grant = table.request(process(1, 1), Moment(0));
+        table.confirm(grant, 7);
+        table.applied(process(1, 1), 6);
+        let late = Moment(0).plus(2 * MAX_ALLOWANCE);
+        assert!(!table.is_left_behind(process(1, 1), Moment(0).plus(MAX_ALLOWANCE)));
+        assert!(table.is_left_behind(process(1, 1), late));
+        assert!(!table.is_left_behind(process(1, 2), late));
+        table.applied(process(1, 1), 7);
+        assert!(!table.is_left_behind(process(1, 1), late));
     }
 
     #[test]
