@@ -71,6 +71,12 @@ impl Channel {
         self.is_closed
     }
 
+    /// Whether the client has sent `channel.close`, even if that is still deferred.
+    pub(crate) fn is_close_requested(&self) -> bool {
+        let is_close = |command: &Command| matches!(command, Command::Method(warren_amqp::Method::ChannelClose(_)));
+        self.is_closed || self.deferred.iter().any(is_close)
+    }
+
     pub(crate) fn deferred_bytes(&self) -> usize {
         self.deferred_bytes
     }

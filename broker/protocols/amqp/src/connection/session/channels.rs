@@ -203,8 +203,9 @@ impl Session {
         }
         let Some(Slot::Open(mut channel)) = self.channels.remove(&number) else { return Ok(()) };
         let ctx = &mut self.connection.context;
-        let is_requested = fault.is_none();
-        if is_requested {
+        // A fault discards the deferred commands, but the client still awaits the reply to its close.
+        let is_requested = channel.is_close_requested();
+        if fault.is_none() {
             channel.send_confirms(ctx, &mut self.wire.out);
         }
         self.deferred_bytes -= channel.deferred_bytes();

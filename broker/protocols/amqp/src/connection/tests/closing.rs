@@ -1,6 +1,6 @@
 //! How connections end.
 
-use warren_amqp::{Method, connection, queue};
+use warren_amqp::{Method, channel, connection, queue};
 
 use super::super::testing::{Node, short};
 
@@ -47,6 +47,20 @@ async fn exclusive_queues_of_a_lost_connection_are_deleted() {
     node.broker.until("it is declared", |broker| broker.has_queue("mine")).await;
     client.hang_up().await;
     node.broker.until("it is deleted", |broker| !broker.has_queue("mine")).await;
+}
+
+#[tokio::test]
+async fn a_close_behind_a_failing_command_is_answered() {
+    let node = Node::new();
+    let mut client = node.channel().await;
+    client.declare(1, "q").await;
+    client.publish_to(1, "q", b"x").await;
+    client.send(1, queue::Delete { queue: short("q"), if_empty: true, nowait: true, ..Default::default() }).await;
+    client.send(1, channel::Close::default()).await;
+    client.expect_channel_close(1, 406, "PRECONDITION_FAILED - queue 'q' in vhost '/' not empty").await;
+    client.send(1, channel::Open::default()).await;
+    client.ok(|method| matches!(method, Method::ChannelCloseOk(_)).then_some(())).await;
+    client.ok(|method| matches!(method, Method::ChannelOpenOk(_)).then_some(())).await;
 }
 
 #[tokio::test]
