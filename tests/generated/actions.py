@@ -12,7 +12,7 @@ from tests.generated.clients.base import name_in
 from tests.generated.generator import IMPAIRMENTS
 from tests.generated.inspector import UNAVAILABLE, Inspector, document
 from tests.generated.ledger import Operation
-from tests.generated.oracle.history import Violation
+from tests.generated.oracle.history import CLOCK_SECONDS, Violation
 from tests.generated.plan import Step, Table
 from tests.support.cluster import Node, freeze
 
@@ -166,6 +166,9 @@ class Operator:
             operation.clock_error = step.millis / 1000
             clocks.await_advance(self.cluster.nodes, step.millis)
             yield
+        # The first node to be corrected still finds the others ahead. It keeps their time until its next comparison, which
+        # no report announces and which the next step could prevent.
+        time.sleep(CLOCK_SECONDS + clocks.CACHE_SECONDS)
         self.await_truth("after the error of all clocks")
 
     @contextlib.contextmanager
