@@ -485,6 +485,13 @@ class Waiting(OracleTest):
             story.plan.consumers[1].prefetch = prefetch
             self.expect(story, *rules)
 
+    def test_a_shovel_explains_a_wait_if_its_target_rejects_messages(self) -> None:
+        for overflow, rules in (("drop-head", ["waiting"]), ("reject-publish", [])):
+            story = self.late()
+            story.plan.queues[1].arguments = {"x-max-length": 0, "x-overflow": overflow}
+            story.plan.shovels.append(Shovel("q", "dead"))
+            self.expect(story, *rules)
+
     def test_a_selector_explains_a_wait(self) -> None:
         story = self.late()
         story.plan.consumers[0].colour = "red"

@@ -74,6 +74,10 @@ def waits(journeys: Journeys) -> Iterator[Violation]:
     history = journeys.history
     sightings = {(it.queue, it.message): it.time for it in reversed(history.ledger.sightings)}
     for queue in history.plan.queues:
+        # A link holds the messages that its destination rejects (links.md), and they block their groups.
+        destinations = [it.target for it in history.plan.shovels if it.source == queue.name]
+        if any(it.rejects for destination in destinations for it in history.rules(destination)):
+            continue
         versions = history.rules(queue.name)
         # A dead letter blocks its group until its target has it.
         targets = {target for rules in versions for target in history.dead_letter_targets(rules)}
