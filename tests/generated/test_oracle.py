@@ -243,6 +243,12 @@ class Publishes(OracleTest):
         self.expect(story, "lost")
         self.expect(story.deliver(1, "d", 2))
 
+    def test_reject_publish_dlx_forwards_a_confirmed_message_only_from_a_recent_history(self) -> None:
+        for kind, rules in (("direct", ["stray"]), ("x-recent-history", [])):
+            story = Story(DEAD_LETTERS | {"x-max-length": 0, "x-overflow": "reject-publish-dlx"}, lifetime="auto-delete").publish(1)
+            story.plan.routes[0].kind = kind
+            self.expect(story.deliver(1, "a", 2).deliver(1, "d", 3), *rules)
+
     def test_clients_of_surviving_nodes_stay_connected(self) -> None:
         for node, rules in (("node-1", []), ("node-2", ["disconnected"])):
             story = Story().operate("kill", 2, 4, nodes=[node])

@@ -147,6 +147,8 @@ class Journeys:
         elif exit.is_copy:
             # `reject-publish-dlx` makes a dead letter of each attempt.
             repeats += self.session_counts[message.publisher] + math.ceil(seconds * RETRIES_PER_SECOND) * ("shovel" in stay.ways)
+            if queue.name in self.replayed:
+                repeats += self.max_arrivals_again(queue.name, message)
         return repeats
 
     def leave(self, queue: Queue, stay: Stay) -> None:
@@ -227,7 +229,7 @@ class Journeys:
             targets = history.dead_letter_targets(rules)
             if "reject" in verdicts:
                 yield Exit("rejected", targets)
-            is_retried = "shovel" in stay.ways or message.is_resent
+            is_retried = "shovel" in stay.ways or message.is_resent or queue.name in self.replayed
             if rules.rejects and rules.get("overflow") == "reject-publish-dlx" and (is_retried or message.outcome != "confirmed"):
                 yield Exit("maxlen", targets, repeats=is_retried, is_copy=True)
         if stay.repeats or not any(it.verdict in REMOVING and history.is_certain(it) for it in deliveries):
