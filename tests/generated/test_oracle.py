@@ -309,6 +309,12 @@ class Deliveries(OracleTest):
             story.session("b", node="node-2")
             self.expect(story.deliver(1, "b", 6.5, redelivered=flag).deliver(1, "a", 7, redelivered=flag), *rules)
 
+    def test_a_consumer_may_read_late_a_redelivery_from_before_the_freeze_of_its_node(self) -> None:
+        for frozen, start, rules in (("node-1", 2, []), ("node-3", 2, ["duplicate"]), ("node-1", 6.6, ["duplicate"])):
+            story = Story().publish(1).operate("freeze", start, 6.8, nodes=[frozen])
+            story.session("b", node="node-2")
+            self.expect(story.deliver(1, "b", 6.5, redelivered=True).deliver(1, "a", 7, redelivered=True), *rules)
+
     def test_an_acknowledgement_is_final_unless_its_node_fails(self) -> None:
         def story(failed: str) -> Story:
             return Story().publish(1).deliver(1, "a", 2).operate("kill", 3, 4, nodes=[failed]).deliver(1, "b", 5, redelivered=True)

@@ -39,6 +39,11 @@ def may_be_read_late(history: History, delivery: Delivery, successor: Delivery) 
         return False
     if not delivery.redelivered and history.is_disturbed(session, session.opened, delivery.time):
         return True
+    # A marked delivery could also be a real duplicate, so it must have had the time to leave its queue before the fault.
+    message = history.messages.get(delivery.message)
+    possible_from = max(session.opened, message.sent if message else NEVER)
+    if any(possible_from < it.start < successor.time and session.node in it.nodes for it in history.faults):
+        return True
     return session.ending != "closed" and history.may_be_dismissed(session, successor.time)
 
 
