@@ -87,7 +87,7 @@ class WithBucket(unittest.TestCase):
     def test_an_outage_is_reported_until_it_ends(self):
         node = self.node
         self.fill("kept.waiting")
-        eventually("restorable", lambda: "restorable up to" in node.warren("status"))
+        eventually("restorable", lambda: "archive: restorable up to" in node.warren("status"))
         with self.s3.outage():
             self.fill("kept.waiting")
             eventually("alarmed", lambda: has_alarm(node))
