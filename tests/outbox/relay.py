@@ -14,10 +14,10 @@ PROGRAM = pathlib.Path(os.environ["CARGO_TARGET_DIR"]) / "quick/warren-relay"
 class Relay:
     """A relay for the outbox `shop`, which `with` stops."""
 
-    def __init__(self, database: str, broker: str, *options: str):
+    def __init__(self, database: str, broker: str, *options: str, program: str | pathlib.Path = PROGRAM):
         self.address = f"127.0.0.1:{free_port()}"
         self.process = subprocess.Popen(
-            [PROGRAM, "--database", database, "--broker", broker, "--outbox", "shop", "--listen", self.address, *options])
+            [program, "--database", database, "--broker", broker, "--outbox", "shop", "--listen", self.address, *options])
 
     def health(self) -> dict:
         """The report with its HTTP status as `code`; empty until the relay listens."""

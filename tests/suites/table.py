@@ -292,6 +292,9 @@ SOAK = [
           [python('kafka/differential/run.py --programs "${PROGRAMS:-1000}"')], in_slice={"PROGRAMS": "10"}),
     Suite("upgrade", "A rolling upgrade and a rollback (FROM=release or commit, or BEFORE=path of a binary)", "python",
           [f"earlier=${{BEFORE:-{EARLIER}}}; " + python('upgrade/released.py --upgrade "$earlier"')]),
+    Suite("upgrade-delivery", "An upgrade from 0.5.0 with crashes, while an outbox fills a queue that is offloaded to a bucket", "python delivery",
+          ["earlier=$(tests/upgrade/earlier.sh 0.5.0); relay=$(tests/upgrade/earlier.sh 0.5.0 warren-relay); "
+           "BEFORE=$earlier RELAY_BEFORE=$relay " + pytest("upgrade/under_delivery.py")], TWO_THREADS, after=WITH_PROGRAMS),
     Suite("soak-shared-log", "The suite shared-log with more seeds, and with streams of release 0.3.0", "python",
           ['SEEDS=100-124 ROUNDS=2 ' + pytest("shared_log/test_model.py"),
            'earlier=$(tests/upgrade/earlier.sh 0.3.0); BEFORE=$earlier ' + pytest("shared_log/upgrade.py")], TWO_THREADS),
@@ -314,7 +317,7 @@ SLICES = [
     ("packages", "drop-in", "docker", "deployed-drills"),
     ("soak-spring", "soak-delivery", "jms"),
     ("kafka-exactly-once", "soak-kafka-migration", "kafka-mirror-maker"),
-    ("upgrade", "soak-shared-log"),
+    ("upgrade", "upgrade-delivery", "soak-shared-log"),
     ("soak-chaos", "archive-restores"),
     ("soak-simulations", "soak-store", "soak-busy", "link-replacement"),
     ("soak-joining", "soak-installers", "deny", "outbox-examples", "soak-starvation"),
