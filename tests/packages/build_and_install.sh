@@ -43,3 +43,4 @@ fi
 base=$("${root[@]}" tests/packages/debian.sh)
 "${apart[@]}" python3 -m tests.packages.install "$base" "$package" "$work"/warren_99_*.deb
 "${apart[@]}" python3 -m tests.packages.replace "$base" "$package" "$replacement"
+"${apart[@]}" python3 -m tests.packages.failover "$base" "$archive" "$package" "$replacement"

@@ -201,7 +201,7 @@ FURTHER_TESTS = [
 ALL_TESTS = [*TEST, *FURTHER_TESTS]
 
 SOAK = [
-    Suite("packages", "Build the files of a release; install, upgrade and remove the packages on bare Debian systems", "deb packages",
+    Suite("packages", "Build the files of a release; install, upgrade, drill and remove them on bare Debian systems", "deb packages",
           ["tests/packages/build_and_install.sh"], after=WITH_PROGRAMS),
     Suite("deployed-drills", "`warren drill --node` in every mode, against two sites of packaged nodes", "python deb packages nftables",
           [f'tests/drills/on_packages.sh {PYTEST_ARGUMENTS} tests/drills/deployed.py'], after=WITH_PROGRAMS),
