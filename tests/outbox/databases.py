@@ -82,6 +82,9 @@ class Postgres(PostgresProtocol):
 class PgBouncer(PostgresProtocol):
     """A pooler in transaction mode, with default settings."""
 
+    # It has no handler for SIGQUIT, which a shell's background jobs ignore.
+    stop_signal = signal.SIGKILL
+
     def __init__(self, server: Postgres):
         super().__init__()
         (self.directory / "ini").write_text(
