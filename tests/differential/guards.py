@@ -145,6 +145,16 @@ def is_about_to_take_over(consumer: Consumer, state: State) -> bool:
     return any(other.priority < consumer.priority and f"consumer {other.tag}" in holders for other in state.consumers_of(queue.name))
 
 
+def may_outlive_its_channel(consumer: Consumer, state: State) -> bool:
+    """Avoids "a consumer that is about to be replaced ends with its channel"."""
+    queue = state.queues.get(consumer.queue)
+    if queue is None or not state.values(queue, "delivery-limit"):
+        return False
+    is_holding = any(delivery.source == f"consumer {consumer.tag}" for delivery in state.held)
+    successors = [other for other in state.consumers_of(queue.name) if other.priority > consumer.priority]
+    return is_holding and any(is_about_to_take_over(other, state) for other in successors)
+
+
 def may_get(step: Step, state: State) -> bool:
     queue = state.queues.get(step.arguments["queue"])
     if queue and is_accessible(step, state) and queue.kind != "stream" and "single-active-consumer" not in queue.keys:
@@ -236,7 +246,7 @@ def may_close(closing: str, state: State) -> bool:
     """Whether the end of a channel or connection has a defined outcome."""
     held = [delivery for delivery in state.held if belongs_to(delivery.client, closing)]
     consumers = [consumer for consumer in state.consumers.values() if belongs_to(consumer.client, closing)]
-    if any(is_about_to_take_over(consumer, state) for consumer in consumers):
+    if any(is_about_to_take_over(consumer, state) or may_outlive_its_channel(consumer, state) for consumer in consumers):
         return False
     # Race: a returned message or its dead letter can reach another consumer that is about to end.
     for consumer in consumers:
