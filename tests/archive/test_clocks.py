@@ -46,7 +46,9 @@ class CorrectedClock(unittest.TestCase):
         await_restorable(node)
 
         expected = {"busy": [0, 1, 2], "idle": [0, 1], "during": [1], "after": [2]}
-        for queue in expected:
-            drain(node, queue)
+        # Unlike a get, a purge is answered after its commit. A restore skips the messages that are still in their queues.
+        with node.channel() as channel:
+            for queue in expected:
+                channel.queue_purge(queue)
         restore(node, at)
         self.assertEqual({queue: drain(node, queue) for queue in expected}, expected)
