@@ -29,6 +29,8 @@ from tests.support.cluster import (
 GROUPS = 4
 BATCH = 20
 BODY_BYTES = 1000
+# Two are enough unless the leadership moves back in between.
+MAX_CRASHES = 5
 INSERT = "insert into warren_outbox (outbox, exchange, routing_key, message_group, properties, body, next_attempt) values "
 
 
@@ -162,17 +164,16 @@ class Upgrade(unittest.TestCase):
 
     def elect_with_both_releases(self) -> None:
         """Kills the catalog's leader until a node of each release has been left to elect its successor."""
-
-        def crash() -> bool:
+        for _ in range(MAX_CRASHES):
             leader = catalog_leader(self.cluster)
             survivors = self.cluster.others(leader)
             leader.kill()
             change_catalog(survivors[0], f"declared-{len(self.points)}")
             self.shop.await_progress()
             self.restart(leader)
-            return survivors[0].program != survivors[1].program
-
-        eventually("an election between the releases", crash, timeout=300)
+            if survivors[0].program != survivors[1].program:
+                return
+        self.fail("the survivors always ran the same release")
 
     def check_rows(self, found: list[int], at_least: int, at_most: int) -> None:
         self.assertEqual(set(range(at_least)) - set(found), set(), "these rows are lost")
