@@ -1,6 +1,8 @@
 """The programs that kolla-ansible expects in the image. `installers.py` forms a cluster with them."""
 
 import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.drop_in.kolla import COOKIE, LOGIN, Controller
 from tests.drop_in.support import REPOSITORY, Case, warren_only
@@ -44,6 +46,23 @@ class Kolla(Case):
         node.exec("rabbitmqctl", "stop_app")
         self.assertEqual(node.try_exec("healthcheck_rabbitmq").returncode, 1)
         node.stop()
+
+    def test_owners_are_set_while_a_node_removes_files(self):
+        kept = self.controller.data / "kept"
+        kept.mkdir(parents=True)
+        with ThreadPoolExecutor() as pool:
+            runs = pool.submit(lambda: [self.controller.run("kolla_set_configs").wait() for _ in range(5)])
+            removals = 0
+            while not runs.done():
+                temporary = self.controller.data / "temporary"
+                for number in range(50):
+                    (temporary / str(number)).mkdir(parents=True)
+                    (temporary / str(number) / "file").touch()
+                shutil.rmtree(temporary)
+                removals += 1
+        self.assertGreater(removals, 5)
+        self.assertEqual(runs.result(), [0] * 5)
+        self.assertEqual(kept.stat().st_uid, 999)
 
     def test_mistakes_stop_the_start_with_their_cause(self):
         file = {"source": "/etc/hostname", "dest": "/etc/rabbitmq/name", "owner": "rabbitmq", "perm": "0600"}
