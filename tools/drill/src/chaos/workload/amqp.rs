@@ -118,12 +118,14 @@ async fn send(
     Ok(())
 }
 
+/// The next method or message. It skips the notices of alarms and quotas, which only delay the answer to a publish.
 pub(in crate::chaos) async fn next_event(connection: &mut Connection) -> Result<Event, ClientError> {
     loop {
-        if let Some(event) = connection.next_event()? {
-            return Ok(event);
+        match connection.next_event()? {
+            Some(Event::Method(Method::ConnectionBlocked(_) | Method::ConnectionUnblocked(_))) => {}
+            Some(event) => return Ok(event),
+            None => connection.turn(std::future::pending()).await?,
         }
-        connection.turn(std::future::pending()).await?;
     }
 }
 
