@@ -90,7 +90,12 @@ impl Run<'_> {
         let kind = Kind::of(step);
         self.keeping_copies_if_slow(kind, |run| {
             for index in (step.node..).take(MOVES) {
-                run.heal()?;
+                if run.schedule.topology.has_witness() {
+                    // Until the last node is in sync again, the other one of the pair has the only complete copy.
+                    run.settle()?;
+                } else {
+                    run.heal()?;
+                }
                 let node = run.sites[0].node(index).name.clone();
                 run.endure(kind, &node)?;
             }
