@@ -24,8 +24,6 @@ const TAIL: u64 = 32 << 10;
 const TORN: u64 = 1000;
 /// How many pairs of blocks are tried to find two that differ.
 const BLOCK_ATTEMPTS: usize = 100;
-/// The file that names RocksDB's manifest, which is new after every start.
-const CURRENT: &str = "CURRENT";
 
 /// A kind of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,18 +225,25 @@ fn misplace(segments: &[(PathBuf, u64)], random: &mut SmallRng) -> Result<Option
     Ok(None)
 }
 
-/// Replaces the contents of a data directory, which may be a mount point, with those of another.
-fn copy_directory(from: &Path, to: &Path) -> Result<Sample, FaultError> {
+/// A part of the database `to` that a copy of the database `from` changes, if any does. `None` if `from` has no files.
+fn sample_before_copy(from: &Path, to: &Path) -> Result<Option<Sample>, FaultError> {
     // Two histories of a database can arrive at the same manifest number, so `CURRENT` alone proves too little.
-    let mut sample = Sample::existence(to)?;
-    for (path, length) in files(&from.join("db")) {
+    let mut sample = None;
+    for (path, length) in files(from) {
         let position = length.saturating_sub(TAIL);
         let source = Sample::take(&path, position, length - position)?;
-        sample = Sample::take(&to.join("db").join(path.file_name().unwrap_or_default()), position, source.length)?;
-        if sample.bytes != source.bytes {
-            break;
+        let target = Sample::take(&to.join(path.file_name().unwrap_or_default()), position, source.length)?;
+        if target.bytes != source.bytes {
+            return Ok(Some(target));
         }
+        sample = Some(target);
     }
+    Ok(sample)
+}
+
+/// Replaces the contents of a data directory, which may be a mount point, with those of another.
+fn copy_directory(from: &Path, to: &Path) -> Result<Sample, FaultError> {
+    let sample = sample_before_copy(&from.join("db"), &to.join("db"))?.map_or_else(|| Sample::existence(to), Ok)?;
     fs::create_dir_all(to).map_err(FaultError::file(to))?;
     wipe(to)?;
     run("cp", &["--archive", &from.join(".").to_string_lossy(), &to.to_string_lossy()])?;
@@ -249,9 +254,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<Sample, FaultError> {
 
 /// Replaces a database with a copy of another one.
 fn replace(database: &Path, with: &Path) -> Result<Sample, FaultError> {
-    let current = with.join(CURRENT);
-    let length = fs::metadata(&current).map_err(FaultError::file(&current))?.len();
-    let sample = Sample::take(&database.join(CURRENT), 0, length)?;
+    let sample = sample_before_copy(with, database)?.ok_or_else(|| lacks(with, "database"))?;
     if database.exists() {
         fs::remove_dir_all(database).map_err(FaultError::file(database))?;
     }
@@ -293,14 +296,16 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_of_another_history_has_an_effect() {
+    fn a_copy_of_another_history_has_an_effect() {
         let history =
             |log| directory(&[("db/CURRENT", b"MANIFEST-000005\n".to_vec()), ("db/000009.log", vec![log; 9])]);
-        let copy = history(1);
-        let save =
-            |data: tempfile::TempDir| observe(&Damage::SaveDirectory.inflict(data.path(), copy.path(), 1).unwrap());
-        assert!(matches!(save(history(1)), Ok(Observation::Missing(_))));
-        assert!(matches!(save(history(2)), Ok(Observation::Effect(_))));
+        for (damage, place) in [(Damage::SaveDirectory, "."), (Damage::SaveDatabase, "db")] {
+            let copy = history(1);
+            let save =
+                |data: tempfile::TempDir| observe(&damage.inflict(data.path(), &copy.path().join(place), 1).unwrap());
+            assert!(matches!(save(history(1)), Ok(Observation::Missing(_))), "{damage:?}");
+            assert!(matches!(save(history(2)), Ok(Observation::Effect(_))), "{damage:?}");
+        }
     }
 
     #[test]
