@@ -65,6 +65,27 @@ fn a_last_resort_election_reports_its_loss_and_recovers() {
     assert!(seeds == 0 || lossy, "hardly anything was lost: {sum:?}");
 }
 
+/// §6.3: an unclean leader commits an entry that an earlier unclean election had dropped, and of which it has only the
+/// compacted form.
+#[test]
+fn an_unclean_leader_commits_a_compacted_entry_again() {
+    let history = warren_history::from_text(
+        r#"{
+          "crashes": 3, "echoes": 20, "jitter": 9667, "loss": 18, "min_in_sync": 1, "nodes": 4, "plan": "LastResort",
+          "publishers": 2,
+          "faults": [
+            [147, {"Block": [3, 0]}], [209, {"StallDisk": 0}], [503, {"StallDisk": 2}], [610, {"Restart": 3}],
+            [664, {"StallDisk": 3}], [903, {"Restart": 2}], [1515, "ResumeDisks"], [1702, {"Reconnect": [1, 1]}],
+            [2169, {"Crash": 3}], [2654, {"Restart": 2}]
+          ]
+        }"#,
+    );
+    let mut world = World::new(&history.unwrap(), false);
+    world.run().unwrap_or_else(|violation| panic!("{violation}"));
+    let stats = world.stats();
+    assert!(stats.unclean >= 2 && stats.fed_compacted > 0, "{stats:?}");
+}
+
 /// §5.7: received messages are lost only if every in-sync replica loses them, and then the queue
 /// recovers. Messages that were committed on disk are never lost.
 #[test]

@@ -340,13 +340,17 @@ impl Oracle {
         if expected != *effects {
             return Err(violation!(WrongState, "entry {index} did {effects:?} but should have done {expected:?}"));
         }
-        let messages = record::messages(&bytes).map_err(malformed)?;
+        let messages: BTreeMap<_, _> = record::messages(&bytes).map_err(malformed)?.into_iter().collect();
         let sessions = effects.confirmed.iter().flat_map(|(session, runs)| {
             runs.iter().flat_map(|confirm| confirm.first..=confirm.last).map(|sequence| (*session, sequence))
         });
-        for ((session, sequence), (offset, message)) in sessions.zip(messages) {
-            if message.body != super::publisher::body(&session, sequence) {
-                return Err(violation!(WrongState, "{session:?} {sequence} is stored with another message"));
+        for ((session, sequence), offset) in sessions.zip(entry.offsets().map(Offset)) {
+            match messages.get(&offset) {
+                Some(message) if message.body == super::publisher::body(&session, sequence) => {}
+                Some(_) => return Err(violation!(WrongState, "{session:?} {sequence} is stored with another message")),
+                // §6.3: an unclean leader may commit a compacted entry again.
+                None if self.gone.contains(&offset.0) => {}
+                None => return Err(violation!(BodyLost, "entry {index} lacks the body of {offset}, which is live")),
             }
             self.ever.insert((session, sequence));
             if self.committed.insert((session, sequence), offset.0).is_some() {
