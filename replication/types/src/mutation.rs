@@ -1,7 +1,7 @@
 //! Fault injection for mutation tests. A test deliberately breaks one rule of the replicas, the shards or the node, to
 //! show that the simulations detect it. Production code names a mutation only through [`mutate!`](crate::mutate).
 
-/// Breaks a rule while a test has activated this [`Mutation`](crate::mutation::Mutation).
+/// Breaks a rule while a test has activated this [`Mutation`].
 ///
 /// The macro is always a whole statement, so the code without these lines is the code that ships. Without the feature
 /// `mutations`, its condition is the constant `false`.
