@@ -75,7 +75,8 @@ def profiled_cluster(program: str, queues: list[str], simulates_caches: bool) ->
                 channel.queue_declare(queue, durable=True, arguments=LOCAL_LEADER)
         node.stop()
         node.prefix = callgrind.prefix(node.directory, simulates_caches)
-        cluster.run(node, **callgrind.ENVIRONMENT)
+        # Tests enable the invariant checks, which users do not run, and whose number depends on the machine's speed.
+        cluster.run(node, WARREN_CHECK_INVARIANTS="0", **callgrind.ENVIRONMENT)
 
         def is_ready() -> bool:
             if cluster.processes[0].poll() is not None:
