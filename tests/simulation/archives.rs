@@ -45,3 +45,10 @@ fn the_promises_hold_with_a_faulty_bucket() {
     assert!(failures.is_empty(), "{} seeds failed: {}", failures.len(), failures.join("\n"));
     assert!(totals[0].0 < SEEDS || totals.iter().all(|(total, _)| *total > 0), "a case never occurs: {totals:?}");
 }
+
+/// A retry of unroutable dead letters waits for the bucket, so the next one comes after the usual time to recover.
+#[test]
+fn unroutable_messages_leave_after_a_slow_retry() {
+    let world = play(&archived(18_779)).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(world.now > 35_000_000, "the seed no longer delays a retry: it has drained after {} µs", world.now);
+}

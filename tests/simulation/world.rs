@@ -24,7 +24,7 @@ use warren_catalog::lease_extension::Regulator;
 use warren_history::Rng;
 use warren_policy::Policy;
 use warren_queue_messages::QueueMessage;
-use warren_shard::step::{ArchiveProgress, CatalogRequest, Effects, Input, Local};
+use warren_shard::step::{ArchiveProgress, CatalogRequest, Effects, Input, Local, Obstacle};
 use warren_shard::{Settings, Shard};
 use warren_types::{Epoch, NodeId, Offset, Process, QueueId};
 
@@ -238,6 +238,8 @@ pub(crate) struct World {
     shortened: Option<Shortened>,
     /// The queues that have received their final consumers. A queue may be declared after the last fault.
     has_drainers: BTreeSet<QueueId>,
+    /// The messages that a mover has ever deferred for lack of a route.
+    unroutable: BTreeSet<(QueueId, Offset)>,
     /// Sites that are lost, or that some nodes still take for lost.
     lost: BTreeMap<&'static str, Lost>,
     /// The policies that were in force before the last change.
@@ -335,6 +337,9 @@ impl World {
                     delivered = self.oracle.deliveries;
                     drain_until = self.now + 30_000 * MS;
                 }
+                if self.now < faults_until + drain::MAX_ROUTING_DELAY && self.may_await_slow_retry() {
+                    drain_until = self.now + 30_000 * MS;
+                }
                 if self.now > drain_until {
                     self.oracle.fail(|| why.at("after the last fault"));
                     return;
@@ -406,7 +411,9 @@ impl World {
             Event::Client(client) => self.client(client),
             Event::Moved { queue, epoch, offsets } => self.mail(node, Input::Transferred(queue, epoch, offsets, None)),
             Event::Deferred { queue, epoch, offsets } => {
-                let deferrals = offsets.into_iter().map(turns::deferral).collect();
+                let deferrals: Vec<_> = offsets.into_iter().map(turns::deferral).collect();
+                let unroutable = deferrals.iter().filter(|it| it.obstacles.contains(&Obstacle::NoRoute));
+                self.unroutable.extend(unroutable.map(|it| (queue, it.offset)));
                 self.mail(node, Input::Deferred(queue, epoch, deferrals));
             }
             _ => {}

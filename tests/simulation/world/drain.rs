@@ -6,7 +6,7 @@ use warren_history::violation;
 use warren_queue::Capability;
 use warren_queue_messages::ReadFrom;
 use warren_replication::replica::Replica;
-use warren_types::QueueId;
+use warren_types::{Offset, QueueId};
 
 use super::{Event, MS, World};
 use crate::clients::{self, Client};
@@ -15,7 +15,20 @@ use crate::rules;
 use crate::sites::SITES;
 use crate::violation::{Kind, Violation};
 
+/// The manual's longest delay between two attempts to route a message, in microseconds.
+pub(super) const MAX_ROUTING_DELAY: u64 = 180_000 * MS;
+
 impl World {
+    /// Whether a queue with a bucket still has an unroutable message. The delay before its next attempt grows with the
+    /// duration of the last one, which may have waited for the bucket.
+    pub(super) fn may_await_slow_retry(&self) -> bool {
+        let is_live = |(queue, offset): &(QueueId, Offset)| {
+            let mut replicas = self.nodes.iter().filter_map(|node| node.up.as_ref()?.shard.replica(*queue));
+            replicas.any(|replica| replica.is_leading() && replica.queue_state().live().contains(offset.0))
+        };
+        self.history.archive_interval.is_some() && self.unroutable.iter().any(is_live)
+    }
+
     /// Adds one more consumer for each selected queue, on some node that is up.
     pub(super) fn add_drainers(&mut self, is_selected: impl Fn(&QueueId) -> bool) {
         let up: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].up.is_some()).collect();

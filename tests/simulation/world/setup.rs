@@ -120,6 +120,7 @@ impl World {
             is_memory: history.is_memory(),
             shortened: None,
             has_drainers: Default::default(),
+            unroutable: Default::default(),
             lost: BTreeMap::new(),
             before: None,
             history: history.clone(),
