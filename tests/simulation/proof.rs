@@ -33,6 +33,7 @@ mutations! {
     ForgetGroups => GroupOrder,
     TrustLaterLink => ReservationBroken,
     EndHeldSessions => Duplicate,
+    KeepLateEntries => NoRecovery,
     ActOnReplay => ReplicaDeleted,
     KeepDroppedWitness => ExcessLoss,
     KeepLostWitness => ExcessLoss,

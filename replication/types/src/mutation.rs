@@ -124,6 +124,7 @@ rules! {
         ForgetGroups "§4.11" "a new leader ignores the groups of inherited messages",
         TrustLaterLink "§4.9" "a link returns as unused a message that an earlier link received",
         EndHeldSessions "§4.8" "end sessions while a new leader holds their publishes back",
+        KeepLateEntries "§6.6" "keep a leader's entries for a replica that has moved away",
     }
     /// Mutations of the catalog, the startup sequence and the drivers.
     NODE {

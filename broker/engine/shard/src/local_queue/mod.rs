@@ -20,7 +20,7 @@ use std::sync::Arc;
 use warren_queue::{Capability, Rules};
 use warren_queue_messages::{QueueMessage, ToEntry, ToLeader};
 use warren_replication::exit::Exit;
-use warren_replication::message::SettleReason;
+use warren_replication::message::{MirrorMessage, SettleReason};
 use warren_replication::replica::Replica;
 use warren_replication::step::{Action, Event};
 use warren_types::{Assignment, Boot, Clock, Damage, Epoch, Moment, NodeId, Offset, Process, QueueId, mutate};
@@ -92,7 +92,7 @@ pub(crate) struct LocalQueue {
     /// Deliveries from the leader that wait until this node has a lease (§6.7). The windows of the
     /// consumers here bound them.
     parked: VecDeque<ToEntry>,
-    /// Messages about an epoch that the applied catalog does not show yet.
+    /// Messages about an epoch or a replica that the applied catalog does not show yet.
     early: VecDeque<(Process, QueueMessage)>,
     early_bytes: usize,
     /// Its part of the shard's budget.
@@ -353,7 +353,7 @@ impl LocalQueue {
             QueueMessage::Mirror(message) => {
                 if self.copy.is_some() && self.retained_until.is_none() {
                     self.step(Event::Mirror { from, message }, turn);
-                } else {
+                } else if self.precedes_replica(&message) {
                     self.keep_early(from, QueueMessage::Mirror(message), turn);
                 }
             }
@@ -410,6 +410,17 @@ impl LocalQueue {
             let settings = &turn.cluster.settings;
             client.message(turn.cluster.now, self.queue, &self.rules, message, settings, &mut turn.effects.replies);
         }
+    }
+
+    /// Whether the sender is a leader whose catalog is ahead of this node's, and so may have added a replica here. Any
+    /// other message is for a replica that has moved away, and no change of the catalog would ever consume it (§6.6).
+    fn precedes_replica(&self, message: &MirrorMessage) -> bool {
+        mutate!(KeepLateEntries: return true);
+        let (MirrorMessage::Append { epoch, version, .. } | MirrorMessage::Install { epoch, version, .. }) = message
+        else {
+            return false;
+        };
+        self.assignment.as_ref().is_none_or(|applied| (applied.epoch, applied.version) < (*epoch, *version))
     }
 
     /// Keeps a message until the catalog has caught up here. Large ones are dropped beyond a limit:
