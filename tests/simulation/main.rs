@@ -25,6 +25,7 @@ mod oracle;
 mod partial;
 mod partitions;
 mod proof;
+mod regressions;
 mod rules;
 mod runner;
 mod sites;

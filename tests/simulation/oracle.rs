@@ -97,6 +97,8 @@ pub(crate) struct Oracle {
     pub(crate) missing: u64,
     /// Messages that were taken back from sites that may have them.
     pub(crate) taken_back: u64,
+    /// Deliveries that a later leader has overtaken, of messages whose settle their own leader had logged (§2.8).
+    pub(crate) overtaken: u64,
 }
 
 fn id(message: &Message) -> u64 {
@@ -165,6 +167,11 @@ impl QueueFacts {
             settled.position.epoch < history.since && !parting.has_kept(settled.position)
         });
         settled.epoch > sent && !was_missing
+    }
+
+    /// Whether the leader of this epoch has logged the message's settle.
+    fn is_settled_in(&self, offset: u64, epoch: Epoch) -> bool {
+        self.now().settled.get(&offset).is_some_and(|settled| settled.position.epoch == epoch)
     }
 
     fn was_committed(&self, message: u64) -> bool {
@@ -432,14 +439,16 @@ impl Oracle {
             ));
         }
         let is_protected = facts.leases.is_protected(offset, to.since);
-        match facts.leases.delivered(offset, to.process.node) {
-            Ok(sent) if facts.is_settled_after(offset, sent) => {
+        let sent = facts.leases.delivered(offset, to.process.node);
+        match facts.leases.check_order(offset, sent) {
+            Ok(()) if facts.is_settled_after(offset, sent) => {
                 wrong = Some(violation!(
                     DeliveredAfterSettle,
                     "{offset} of an old leader was delivered after its settle was committed"
                 ));
             }
-            Ok(_) => {}
+            Ok(()) => {}
+            Err(_) if facts.is_settled_in(offset, sent) => self.overtaken += 1,
             Err(what) => wrong = Some(what),
         }
         if !facts.delivered.insert(offset) && !redelivered {

@@ -41,15 +41,20 @@ impl Leases {
         *lowest = offset.min(*lowest);
     }
 
-    /// Records a delivery to a client. Returns the epoch that sent it, or what is wrong with it.
-    pub(super) fn delivered(&mut self, offset: u64, to: NodeId) -> Result<Epoch, Violation> {
+    /// Records a delivery to a client. Returns the epoch that sent it.
+    pub(super) fn delivered(&mut self, offset: u64, to: NodeId) -> Epoch {
         let sending = self.sent.get(&(offset, to)).copied().unwrap_or_default();
         self.delivered.insert(offset, sending);
-        match self.lowest_sent.range(sending.0.next()..).find(|(_, lowest)| **lowest <= offset) {
+        sending.0
+    }
+
+    /// Checks that no leader after that of `sent` has sent this message or an earlier one.
+    pub(super) fn check_order(&self, offset: u64, sent: Epoch) -> Result<(), Violation> {
+        match self.lowest_sent.range(sent.next()..).find(|(_, lowest)| **lowest <= offset) {
             Some((later, lowest)) => {
-                Err(violation!(StaleDelivery, "{offset} of {:?} arrived after {later:?} had sent {lowest}", sending.0))
+                Err(violation!(StaleDelivery, "{offset} of {sent:?} arrived after {later:?} had sent {lowest}"))
             }
-            None => Ok(sending.0),
+            None => Ok(()),
         }
     }
 

@@ -59,19 +59,19 @@ impl World {
     }
 
     /// Whether the damage has left the guarantees, so that the queue waits for an operator.
-    pub(super) fn is_beyond_guarantees(&mut self) -> bool {
+    pub(crate) fn is_beyond_guarantees(&mut self) -> bool {
         self.is_tail_lost() || self.is_last_copy_corrupt()
     }
 
     /// Whether the catalog shows that the only member of an ISR is damaged, and §5.4 allows no repair: the replica
-    /// cannot identify the entry, or no other disk has it.
+    /// cannot identify the entry, or no other replica has it. A retained replica waits until a policy lists its node.
     fn is_last_copy_corrupt(&self) -> bool {
         self.catalog.queues.iter().any(|(queue, assignment)| {
             assignment.damaged.iter().any(|(process, damage)| {
                 let node = index(process.node);
                 let is_unrepairable = |(of, position)| {
-                    let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
-                    of == *queue && (damage.lost || !others.any(|(_, other)| other.disk.has(of, position)))
+                    let mut others = assignment.replicas.iter().filter(|other| **other != process.node);
+                    of == *queue && (damage.lost || !others.any(|it| self.nodes[index(*it)].disk.has(of, position)))
                 };
                 assignment.isr.iter().eq([&process.member()])
                     && assignment.eligible.is_empty()
