@@ -73,7 +73,8 @@ impl Replay<'_> {
             Update::Changes(changes) => self.cluster.inputs(&self.state, changes),
             Update::Reset => {
                 let deleted = self.known.iter().copied().filter(|queue| self.state.was_deleted(*queue));
-                deleted.map(Input::Deleted).chain(self.cluster.all_inputs(&self.state)).collect()
+                let end = Input::SnapshotApplied { next_queue: self.state.next_queue() };
+                deleted.map(Input::Deleted).chain(self.cluster.all_inputs(&self.state)).chain([end]).collect()
             }
         };
         for input in &inputs {

@@ -134,6 +134,7 @@ impl Observer for CatalogEvents {
         for (queue, _) in state.queues() {
             self.queue(state, queue);
         }
+        self.shards.catalog(Input::SnapshotApplied { next_queue: state.next_queue() });
     }
 
     fn applied(&self, state: &State, changes: &[Change]) {

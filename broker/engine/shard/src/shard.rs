@@ -2,6 +2,7 @@
 //! concern many queues: links, membership and the lease.
 
 mod archive;
+mod deletion;
 mod invariants;
 mod lease;
 mod links;
@@ -48,9 +49,9 @@ pub struct Shard {
     unmerged: Vec<(QueueId, (u64, u16, ToChannel))>,
     /// Partitioned queues that are dropped when their last requests are answered.
     deleted_partitioned: Vec<QueueId>,
-    /// The highest base ID that the applied catalog has shown. A lower one that is not here belongs
+    /// Follows the highest base ID that the applied catalog has shown. A lower one that is not here belongs
     /// to a deleted queue (§5.6).
-    highest: Option<QueueId>,
+    next_queue: QueueId,
     /// By node: the queues that have not been notified that its link is up.
     greeting: FxHashMap<NodeId, BTreeSet<QueueId>>,
     /// Tickets whose queues wait for the disk.
@@ -87,7 +88,7 @@ impl Shard {
             to_partitions: Vec::new(),
             unmerged: Vec::new(),
             deleted_partitioned: Vec::new(),
-            highest: None,
+            next_queue: QueueId(0),
             greeting: FxHashMap::default(),
             to_disk: VecDeque::new(),
             to_store: VecDeque::new(),
@@ -349,21 +350,14 @@ impl Shard {
             }
             Input::CheckpointDamaged(queue) => self.with_existing(queue, effects, LocalQueue::checkpoint_damaged),
             Input::Queue(info) => {
-                self.highest = self.highest.max(Some(info.queue.base()));
+                self.next_queue = self.next_queue.max(info.queue.base().next());
                 // From here on the queue exists, also for the requests that its new partitions get.
                 self.queues.entry(info.queue.base()).or_insert_with(|| LocalQueue::new(info.queue.base()));
                 self.assign_partition(&info, effects);
                 self.with(info.queue, effects, |local, turn| local.assigned(info, turn));
             }
-            Input::Deleted(queue) => {
-                self.highest = self.highest.max(Some(queue.base()));
-                self.delete_partition(queue);
-                if let Some(local) = self.queues.remove(&queue) {
-                    self.timers.cancel(queue, local.timer);
-                    self.archive_changes.extend(local.has_archive_progress.then_some(queue));
-                    self.with_turn(queue, effects, |_, turn| local.deleted(turn));
-                }
-            }
+            Input::Deleted(queue) => self.delete(queue, effects),
+            Input::SnapshotApplied { next_queue } => self.delete_skipped(next_queue, effects),
             Input::Live(live) => self.live(live, effects),
             Input::Registered(node, boot) => {
                 // The latest registration counts, because a node's boots restart at 1 with a new disk.
@@ -423,13 +417,6 @@ impl Shard {
         if !left.is_empty() {
             waiting(self).push_front((ticket, left));
         }
-    }
-
-    fn is_deleted(&self, queue: QueueId) -> bool {
-        let base = queue.base();
-        !self.queues.contains_key(&queue)
-            && self.highest.is_some_and(|highest| base <= highest)
-            && !self.queues.contains_key(&base)
     }
 
     /// Passes a request to the client side of one queue or partition.

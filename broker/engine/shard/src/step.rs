@@ -119,6 +119,11 @@ pub enum Input {
     Queue(QueueInfo),
     /// A queue is gone from the applied catalog.
     Deleted(QueueId),
+    /// A snapshot has replaced the applied catalog. This follows the [`Input::Queue`] of each of its queues (§5.6).
+    SnapshotApplied {
+        /// The next ID that the catalog assigns.
+        next_queue: QueueId,
+    },
     /// The processes that membership considers live, including this one.
     Live(BTreeSet<Process>),
     /// The catalog has registered this boot of a node. If it is later than the predecessor's boot,

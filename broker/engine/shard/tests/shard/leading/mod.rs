@@ -2,6 +2,7 @@
 //! commits.
 
 mod contract;
+mod early;
 mod idle;
 mod lingering;
 mod node;

@@ -3,18 +3,16 @@
 use std::sync::Arc;
 
 use warren_queue::{KeyCompaction, Kind, Rules, StreamRules};
-use warren_queue_messages::QueueMessage;
-use warren_replication::message::MirrorMessage;
 use warren_shard::Settings;
 use warren_shard::step::Input;
-use warren_types::{Epoch, Index, Moment, Position, Process, Version};
+use warren_types::{Moment, Process};
 
 use super::node::{ME, Node, PEER, QUEUE, entry};
 
 const RETENTION: u64 = 5_000_000;
 
 /// The queue in this epoch, with the other node as its only in-sync replica.
-fn elsewhere(epoch: u64, leader: Option<Process>, is_listed: bool) -> Input {
+pub(super) fn elsewhere(epoch: u64, leader: Option<Process>, is_listed: bool) -> Input {
     let Input::Queue(mut info) = entry(epoch, epoch) else { unreachable!() };
     let assignment = Arc::make_mut(&mut info.assignment);
     assignment.leader = leader;
@@ -24,7 +22,7 @@ fn elsewhere(epoch: u64, leader: Option<Process>, is_listed: bool) -> Input {
 }
 
 /// A node whose queue has moved away with these messages.
-fn moved(bodies: &[&'static [u8]]) -> Node {
+pub(super) fn moved(bodies: &[&'static [u8]]) -> Node {
     let mut node = Node::with(Settings { moved_retention: RETENTION, ..crate::settings() });
     bodies.iter().for_each(|body| node.publish(&[body]));
     node.turn([elsewhere(2, Some(PEER), false)]);
@@ -60,33 +58,6 @@ fn a_moved_replica_stays_while_its_queue_is_down_or_the_catalog_may_be_stale() {
     node.turn([Input::Lease(Moment(u64::MAX))]);
     node.wait(2_000_000);
     assert_eq!(messages(&node), None);
-}
-
-/// Entries that wait for a replica count towards the tails, and full tails keep other replicas from catching up.
-#[test]
-fn entries_wait_for_a_replica_only_while_their_leader_has_a_newer_catalog() {
-    let append = |epoch| {
-        let message = MirrorMessage::Append {
-            epoch: Epoch(epoch),
-            version: Version(epoch),
-            prev: Position::default(),
-            commit: Index(0),
-            unclean: Position::default(),
-            proven: Some(true),
-            entries: vec![vec![0; 1_000].into()],
-        };
-        Input::Peer { from: PEER, messages: vec![(QUEUE, QueueMessage::Mirror(message))] }
-    };
-    for mut node in [moved(&[]), moved(&[b"a"])] {
-        node.sync();
-        let before = node.shard.memory_use().tails;
-        node.turn([append(1), append(2)]);
-        assert_eq!(node.shard.memory_use().tails, before, "they were sent before the move");
-        node.turn([append(3)]);
-        assert!(node.shard.memory_use().tails > before + 1_000, "the leader may have added this node again");
-        node.turn([elsewhere(4, Some(PEER), false)]);
-        assert_eq!(node.shard.memory_use().tails, before);
-    }
 }
 
 #[test]
