@@ -97,7 +97,7 @@ pub(crate) struct Oracle {
     pub(crate) missing: u64,
     /// Messages that were taken back from sites that may have them.
     pub(crate) taken_back: u64,
-    /// Deliveries that a later leader has overtaken, of messages whose settle their own leader had logged (§2.8).
+    /// Redeliveries that were in transit during both an earlier holder's settle and a failover (§2.4).
     pub(crate) overtaken: u64,
 }
 
@@ -169,9 +169,10 @@ impl QueueFacts {
         settled.epoch > sent && !was_missing
     }
 
-    /// Whether the leader of this epoch has logged the message's settle.
-    fn is_settled_in(&self, offset: u64, epoch: Epoch) -> bool {
-        self.now().settled.get(&offset).is_some_and(|settled| settled.position.epoch == epoch)
+    /// Whether the leader of this epoch has committed a consumer's acknowledgement or rejection of the message.
+    fn is_answered_in(&self, offset: u64, epoch: Epoch) -> bool {
+        let is_answer = |reason| matches!(reason, SettleReason::Acked | SettleReason::Rejected);
+        self.now().settled.get(&offset).is_some_and(|settled| settled.epoch == epoch && is_answer(settled.reason))
     }
 
     fn was_committed(&self, message: u64) -> bool {
@@ -448,7 +449,7 @@ impl Oracle {
                 ));
             }
             Ok(()) => {}
-            Err(_) if facts.is_settled_in(offset, sent) => self.overtaken += 1,
+            Err(_) if redelivered && facts.is_answered_in(offset, sent) => self.overtaken += 1,
             Err(what) => wrong = Some(what),
         }
         if !facts.delivered.insert(offset) && !redelivered {

@@ -49,7 +49,7 @@ pub struct Shard {
     unmerged: Vec<(QueueId, (u64, u16, ToChannel))>,
     /// Partitioned queues that are dropped when their last requests are answered.
     deleted_partitioned: Vec<QueueId>,
-    /// Follows the highest base ID that the applied catalog has shown. A lower one that is not here belongs
+    /// One above the highest base ID that the applied catalog has shown. A lower one that is not here belongs
     /// to a deleted queue (§5.6).
     next_queue: QueueId,
     /// By node: the queues that have not been notified that its link is up.

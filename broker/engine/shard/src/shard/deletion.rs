@@ -23,7 +23,7 @@ impl Shard {
     }
 
     /// Removes the queues that were created and deleted within the part of the catalog's log that a snapshot has replaced.
-    /// Only messages that wait for such a queue are here, and no later change of the catalog would release them.
+    /// Such a queue has only waiting messages and requests here, and no later change of the catalog would release them.
     pub(super) fn delete_skipped(&mut self, next_queue: QueueId, effects: &mut Effects) {
         self.next_queue = self.next_queue.max(next_queue);
         let is_known = |local: &LocalQueue| local.assignment().is_some() || local.copy().is_some();
