@@ -13,7 +13,7 @@ from tests.archive import backlogs
 from tests.mqtt import packets
 from tests.support import amqp
 from tests.support.certificates import Authority
-from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, eventually, free_port, freeze, in_sync
+from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, NotYet, eventually, free_port, freeze, in_sync
 from tests.support.tokens import trust_tokens
 
 ROOT = pathlib.Path(__file__).parents[2]
@@ -53,7 +53,14 @@ class PanicTest(unittest.TestCase):
     def await_log(self, *texts: str) -> str:
         """Waits for these texts in this order, and returns the log from the previous match to the last of them."""
         pattern = re.compile(".*?".join(map(re.escape, ("", *texts))), re.DOTALL)
-        found = eventually(f"logged: {texts}", lambda: pattern.match(self.node.log(), self.seen))
+
+        def look() -> re.Match:
+            log = self.node.log()
+            if found := pattern.match(log, self.seen):
+                return found
+            raise NotYet(f"the exit status is {self.process.poll()}, and the log continues:\n{log[self.seen:]}")
+
+        found = eventually(f"logged: {texts}", look)
         self.seen = found.end()
         return found[0]
 
