@@ -25,6 +25,7 @@ mod schedule;
 mod site;
 mod topology;
 mod verify;
+mod waiting;
 mod workload;
 
 use std::collections::BTreeMap;

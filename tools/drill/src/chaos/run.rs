@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -21,7 +21,6 @@ use super::{Chaos, disasters};
 use crate::local::{Disk, Facility, Setup};
 use crate::{Damage, DrillError, FaultError, Local};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The size of a node's disk in bytes. The image is sparse.
 const DISK_SIZE: u64 = 2 << 30;
 /// The option that makes a small backlog spill.
@@ -93,45 +92,6 @@ impl Chaos {
             timeout: self.timeout,
             interrupts: self.interrupts.clone(),
         }
-    }
-
-    /// Polls `check` until it succeeds. After the timeout, its error is a violation.
-    pub(super) fn eventually<T>(
-        &self,
-        what: &str,
-        mut check: impl FnMut() -> Result<Result<T, String>, DrillError>,
-    ) -> Result<T, DrillError> {
-        let deadline = Instant::now() + self.timeout;
-        loop {
-            match check()? {
-                Ok(value) => return Ok(value),
-                Err(state) if Instant::now() > deadline => {
-                    let seconds = self.timeout.as_secs();
-                    return Err(DrillError::Violation(format!("waited {seconds} s for {what}: {state}")));
-                }
-                Err(_) => self.pause(POLL_INTERVAL)?,
-            }
-        }
-    }
-
-    /// Like [`Chaos::eventually`], for a check that cannot end the run.
-    pub(super) fn await_value<T>(
-        &self,
-        what: &str,
-        mut check: impl FnMut() -> Result<T, String>,
-    ) -> Result<T, DrillError> {
-        self.eventually(what, || Ok(check()))
-    }
-
-    pub(super) fn pause(&self, time: Duration) -> Result<(), DrillError> {
-        let end = Instant::now() + time;
-        while self.interrupts.count() == 0 {
-            match end.checked_duration_since(Instant::now()) {
-                Some(left) => std::thread::sleep(left.min(POLL_INTERVAL)),
-                None => return Ok(()),
-            }
-        }
-        Err(DrillError::Interrupted)
     }
 }
 
