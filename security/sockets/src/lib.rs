@@ -5,7 +5,8 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
@@ -52,6 +53,20 @@ fn open(address: SocketAddr, kind: SocketType) -> io::Result<(OwnedFd, SocketAdd
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Makes a TCP connection fail if its other end has vanished. Probes begin after `idle` without traffic, and the
+/// connection fails if none is answered within the same time again.
+///
+/// # Errors
+/// The socket is not a TCP socket, or `idle` is zero.
+pub fn enable_keepalive(socket: impl AsFd, idle: Duration) -> io::Result<()> {
+    const PROBES: u32 = 4;
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, idle)?;
+    sockopt::set_tcp_keepintvl(&socket, idle / PROBES)?;
+    sockopt::set_tcp_keepcnt(&socket, PROBES)?;
+    Ok(())
 }
 
 /// The address that a socket for `listen` is bound to on this machine.

@@ -24,6 +24,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent handshakes. The oldest one is evicted for a new one, so that idle
 /// unauthenticated connections cannot lock nodes out.
 const MAX_HANDSHAKES: usize = 256;
+/// The idle time before TCP keepalive begins.
+const KEEPALIVE: Duration = Duration::from_secs(20);
 /// The first byte of a TLS connection: a handshake record.
 const TLS: u8 = 22;
 
@@ -35,8 +37,8 @@ pub fn coalescing_connections(
     connections(listener, trust).map(|accepted| accepted.map(Coalescing::new))
 }
 
-/// Accepts connections from trusted nodes, with TCP_NODELAY, until the server stops. It retries when file descriptors
-/// run out, because an error would stop the server.
+/// Accepts connections from trusted nodes, with TCP_NODELAY and keepalive, until the server stops. It retries when file
+/// descriptors run out, because an error would stop the server.
 #[must_use]
 pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Result<Stream>> {
     let (taken, connections) = mpsc::channel(1);
@@ -55,9 +57,7 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
                     continue;
                 }
             };
-            if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%from, %error, "cannot set TCP_NODELAY");
-            }
+            set_options(&stream, from);
             let Some(keys) = trust.keys() else {
                 // The connection is dropped if the server has stopped.
                 let _ = taken.send(Ok(Stream::Plain(stream))).await;
@@ -81,6 +81,16 @@ pub fn connections(listener: TcpListener, trust: Trust) -> ReceiverStream<io::Re
         }
     });
     ReceiverStream::new(connections)
+}
+
+fn set_options(stream: &TcpStream, from: SocketAddr) {
+    if let Err(error) = stream.set_nodelay(true) {
+        tracing::debug!(%from, %error, "cannot set TCP_NODELAY");
+    }
+    // A server that only responds would never notice that a peer has abandoned the connection during a partition.
+    if let Err(error) = warren_sockets::enable_keepalive(stream, KEEPALIVE) {
+        tracing::debug!(%from, %error, "cannot enable TCP keepalive");
+    }
 }
 
 /// Finds out whether a trusted node has connected.
@@ -112,6 +122,7 @@ async fn authenticate(stream: TcpStream, from: SocketAddr, keys: &Arc<Keys>, tru
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::panic)]
 mod tests {
+    use rustix::net::sockopt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_stream::StreamExt;
     use tower::ServiceExt;
@@ -230,13 +241,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn accepted_connections_use_tcp_nodelay() {
+    async fn accepted_connections_use_tcp_nodelay_and_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut connections = connections(listener, Trust::everybody());
         let _caller = TcpStream::connect(address).await.unwrap();
         let Stream::Plain(stream) = connections.next().await.unwrap().unwrap() else { panic!("it is sealed") };
         assert!(stream.nodelay().unwrap());
+        assert!(sockopt::socket_keepalive(&stream).unwrap());
+        assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), KEEPALIVE);
         drop(connections);
         // The port is free once the server has ended.
         let free = async {

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -24,7 +23,7 @@ use crate::net::{Peer, Socket};
 use crate::tls;
 use crate::websocket::{self, AcceptError, Endpoint};
 
-/// The idle time before TCP keepalive begins. Four probes follow within the same time again.
+/// The idle time before TCP keepalive begins.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The kernel holds as many unsent bytes for this many stalled sockets as the pool for output has.
 const STALLED_SOCKETS: usize = 256;
@@ -289,11 +288,7 @@ fn set_options(stream: &TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "cannot set TCP_NODELAY");
     }
-    let keepalive = sockopt::set_socket_keepalive(stream, true)
-        .and_then(|()| sockopt::set_tcp_keepidle(stream, KEEPALIVE))
-        .and_then(|()| sockopt::set_tcp_keepintvl(stream, KEEPALIVE / 4))
-        .and_then(|()| sockopt::set_tcp_keepcnt(stream, 4));
-    if let Err(error) = keepalive {
+    if let Err(error) = warren_sockets::enable_keepalive(stream, KEEPALIVE) {
         debug!(%error, "cannot enable TCP keepalive");
     }
 }
