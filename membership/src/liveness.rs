@@ -6,7 +6,6 @@
 //! catalog decides whether they are safe.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use warren_catalog::health::Path;
 use warren_peer::catalog::SuspectReport;
+use warren_sockets::is_port_closed;
 use warren_types::{NodeId, Process};
 
 use crate::clock;
@@ -250,7 +250,7 @@ async fn probe_port(core: &Core, node: NodeId) -> Option<PortFailure> {
         tokio::time::sleep(pause).await;
         match core.delays.timeout(PROBE_TIMEOUT + round_trip * 2, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Some(PortFailure::Closed),
+            Ok(Err(error)) if is_port_closed(&error) => return Some(PortFailure::Closed),
             // If the process still gossips although this path has been faulty for a while, a timeout is no evidence.
             Ok(Err(_)) | Err(_) => return (!is_path_faulty).then_some(PortFailure::Silent),
         }

@@ -10,7 +10,7 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 use warren_config::{AddressFamily, ClusterConfig, Config};
 use warren_membership::MembershipConfig;
-use warren_sockets::{effective, family, source_towards, supports};
+use warren_sockets::{effective, family, is_port_closed, source_towards, supports};
 
 use super::NodeError;
 use crate::handle::Node;
@@ -190,7 +190,7 @@ async fn responds(peer: SocketAddr, source: IpAddr) -> bool {
         socket.connect(peer).await
     };
     let outcome = timeout(PROBE_TIMEOUT, connect).await;
-    outcome.is_ok_and(|connected| connected.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused))
+    outcome.is_ok_and(|connected| connected.err().is_none_or(|error| is_port_closed(&error)))
 }
 
 #[cfg(test)]

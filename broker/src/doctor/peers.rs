@@ -1,12 +1,12 @@
 //! Checks the configured peers: name resolution, reachability, authentication and clock skew.
 
-use std::io::{Error, ErrorKind};
+use std::io::Error;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use warren_config::{AddressFamily, Config};
 use warren_membership::{NodeInfo, probe};
-use warren_sockets::{effective, family, source_towards, supports};
+use warren_sockets::{effective, family, is_port_closed, source_towards, supports};
 use warren_trust::Trust;
 
 use super::Finding;
@@ -127,17 +127,12 @@ fn check_peer(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::r
 }
 
 fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
-    match error.kind() {
-        // The host is reachable.
-        ErrorKind::ConnectionRefused => {
-            let says = format!("connection refused at {at} ({option})");
-            Finding::warning(PEERS, says, "start that node, unless it is meant to join later")
-        }
-        _ => {
-            let says = format!("{at} ({option}) is unreachable: {error}");
-            Finding::problem(PEERS, says, "open this port between the nodes: TCP, and also UDP for membership")
-        }
+    if is_port_closed(error) {
+        let says = format!("connection refused at {at} ({option})");
+        return Finding::warning(PEERS, says, "start that node, unless it is meant to join later");
     }
+    let says = format!("{at} ({option}) is unreachable: {error}");
+    Finding::problem(PEERS, says, "open this port between the nodes: TCP, and also UDP for membership")
 }
 
 fn clock(name: &str, ahead: i64) -> Finding {

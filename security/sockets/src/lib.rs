@@ -69,6 +69,13 @@ pub fn enable_keepalive(socket: impl AsFd, idle: Duration) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether the error of a connection attempt shows that the host has answered, but the port is closed. An attempt is
+/// reset, not refused, if the listener closes while the connection is in its backlog.
+#[must_use]
+pub fn is_port_closed(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+}
+
 /// The address that a socket for `listen` is bound to on this machine.
 #[must_use]
 pub fn effective(listen: SocketAddr) -> SocketAddr {
@@ -120,6 +127,18 @@ mod tests {
         listener.set_nonblocking(false).unwrap();
         let client = TcpStream::connect((Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port())).unwrap();
         assert_eq!(canonical(listener.accept().unwrap().1), client.local_addr().unwrap());
+    }
+
+    #[test]
+    fn a_port_that_closes_during_a_connection_attempt_is_closed() {
+        let listener = bind_tcp((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        drop(listener);
+        // A non-blocking attempt reads this error if its task runs only now.
+        assert!(is_port_closed(&client.peek(&mut [0]).unwrap_err()));
+        assert!(is_port_closed(&Errno::CONNREFUSED.into()));
+        assert!(!is_port_closed(&Errno::HOSTUNREACH.into()));
     }
 
     #[test]
