@@ -13,7 +13,17 @@ from tests.archive import backlogs
 from tests.mqtt import packets
 from tests.support import amqp
 from tests.support.certificates import Authority
-from tests.support.cluster import CONNECTION_ERRORS, TIMEOUT, Cluster, Node, NotYet, eventually, free_port, freeze, in_sync
+from tests.support.cluster import (
+    CONNECTION_ERRORS,
+    TIMEOUT,
+    Cluster,
+    Node,
+    NotYet,
+    eventually,
+    free_port,
+    freeze,
+    in_sync,
+)
 from tests.support.tokens import trust_tokens
 
 ROOT = pathlib.Path(__file__).parents[2]
