@@ -216,6 +216,7 @@ class Trial:
         for worker in self.final_readers:
             worker.start()
         self.await_attached(self.final_readers)
+        self.await_shovels()
         self.await_empty()
         self.await_stream_readers(censuses)
         for queue, census in zip(self.lasting, censuses, strict=True):
@@ -228,6 +229,24 @@ class Trial:
         self.stop(self.final_readers)
         self.operator.await_truth("at the end")
         self.inspector.command("queues", "verify")
+
+    def await_shovels(self) -> None:
+        """Waits for as long as the shovels move messages that they hold.
+
+        A target is empty at times while its shovel waits to resend refused messages. If the source is a stream, no count shows them.
+        """
+        most_moved = -1
+        deadline = NEVER
+        while True:
+            self.cluster.check()
+            shovels = self.inspector.any_node().get("/api/shovels")
+            moved = sum(it.get("moved") or 0 for it in shovels)
+            if moved > most_moved:
+                most_moved = moved
+                deadline = time.monotonic() + STANDSTILL_SECONDS
+            if not any(it.get("unconfirmed") for it in shovels) or time.monotonic() > deadline:
+                return
+            time.sleep(0.3)
 
     def await_empty(self) -> None:
         """Dead letters can trickle into a full target that no final reader empties, which is progress too."""
