@@ -235,18 +235,16 @@ class Trial:
 
         A target is empty at times while its shovel waits to resend refused messages. If the source is a stream, no count shows them.
         """
-        most_moved = -1
-        deadline = NEVER
-        while True:
-            self.cluster.check()
-            shovels = self.inspector.any_node().get("/api/shovels")
-            moved = sum(it.get("moved") or 0 for it in shovels)
-            if moved > most_moved:
-                most_moved = moved
-                deadline = time.monotonic() + STANDSTILL_SECONDS
-            if not any(it.get("unconfirmed") for it in shovels) or time.monotonic() > deadline:
+
+        def total(field: str) -> int:
+            return sum(it.get(field) or 0 for it in self.inspector.any_node().get("/api/shovels"))
+
+        moved = total("moved")
+        while not self.await_progress(lambda: not total("unconfirmed"), []):
+            before = moved
+            moved = total("moved")
+            if moved <= before:
                 return
-            time.sleep(0.3)
 
     def await_empty(self) -> None:
         """Dead letters can trickle into a full target that no final reader empties, which is progress too."""
