@@ -8,6 +8,7 @@
 //! from its node. So this module truncates or splits values that may grow. It also forgets dead processes within
 //! minutes, because every message lists them.
 
+mod codec;
 pub(crate) mod detector;
 mod parts;
 mod records;

@@ -129,6 +129,7 @@ FURTHER_TESTS = [
         pytest("replication/partial_failures.py", "replication/remedies.py::Returns"),
         pytest("replication/diagnoses.py::Checks"),
         python("replication/forming.py"),
+        python("replication/loopback.py"),
         python("migration/rabbitmq_server.py"),
         python("replication/damaged_table.py"),
         python(f"replication/failover.py {MESSAGES}"),

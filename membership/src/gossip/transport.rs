@@ -1,25 +1,20 @@
 //! The gossip transport: chitchat's messages in datagrams that are sealed with the cluster secret.
 //!
-//! Chitchat exposes its message encoding only through its own UDP socket, so one such socket serves as the codec. It is
-//! bound to the loopback address, and exchanges datagrams with a second socket in this process, `tap`. Datagrams read
-//! from `tap` are sealed and sent; received datagrams are unsealed and written to `tap`.
-//!
 //! A message that does not fit into one packet is [split](super::parts).
 //!
 //! The transport also makes a round cheaper, in ways that every release understands: it drops the last message of a
 //! handshake if that is empty, and compresses the list of processes only if the list is long.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
+use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat::{ChitchatEnvelope, ChitchatMessage, ProtocolVersion};
 use tokio::net::UdpSocket;
-use tokio::time::{Instant, timeout_at};
 use warren_trust::{Datagrams, Trust};
 
+use super::codec::Codec;
 use super::parts::{MAX_PART, Parts};
 use crate::health::loss::Exchanges;
 
@@ -30,8 +25,6 @@ type Outcome<T> = Result<T, anyhow::Error>;
 const MAX_DATAGRAM: usize = 1 << 16;
 /// The largest message of chitchat, which is the largest payload of a datagram.
 const MAX_MESSAGE: usize = 65_507;
-/// The timeout for decoding. Decoding is immediate, but chitchat's socket silently drops a malformed message.
-const DECODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The encoding without compression, which gossip must use with this transport.
 pub(crate) const PLAIN: ProtocolVersion = ProtocolVersion::V0;
 /// After a request that does not fit into one packet, this many are compressed without trying.
@@ -53,54 +46,24 @@ impl Transport for Sealed {
         self.socket.set_nonblocking(true)?;
         Ok(Box::new(SealedSocket {
             wire: UdpSocket::from_std(self.socket.try_clone()?)?,
-            loopback_codec: LoopbackCodec::new().await?,
+            codec: Codec::new().await?,
             datagrams: Datagrams::new(self.trust.clone()),
             parts: Parts::default(),
             exchanges: Arc::clone(&self.exchanges),
             buffer: vec![0; MAX_DATAGRAM].into(),
-            decoding: None,
             to_compress: 0,
             read_without_waiting: 0,
         }))
     }
 }
 
-/// Chitchat's socket, which acts as the codec, and the socket that is connected to it.
-struct LoopbackCodec {
-    codec: Codec,
-    tap: UdpSocket,
-    at: SocketAddr,
-}
-
-impl LoopbackCodec {
-    /// Tries both families, because a machine that has disabled IPv6 can still listen on `[::]`, but lacks `::1`.
-    async fn new() -> Outcome<Self> {
-        match Self::on(Ipv4Addr::LOCALHOST.into()).await {
-            Ok(codec) => Ok(codec),
-            Err(_) => Self::on(Ipv6Addr::LOCALHOST.into()).await,
-        }
-    }
-
-    async fn on(loopback: IpAddr) -> Outcome<Self> {
-        let codec = Codec::open((loopback, 0).into()).await?;
-        let tap = UdpSocket::bind((loopback, 0)).await?;
-        // A connected socket receives no datagrams from other senders.
-        tap.connect(codec.local_addr()?).await?;
-        let at = tap.local_addr()?;
-        Ok(Self { codec, tap, at })
-    }
-}
-
 struct SealedSocket {
     wire: UdpSocket,
-    loopback_codec: LoopbackCodec,
+    codec: Codec,
     datagrams: Datagrams,
     parts: Parts,
     exchanges: Arc<Exchanges>,
     buffer: Box<[u8]>,
-    /// The sender of the message that is being decoded, and the deadline for decoding. They are stored because chitchat
-    /// may cancel `recv` and call it again.
-    decoding: Option<(SocketAddr, Instant)>,
     /// The number of further requests to compress. A response has the encoding of its request.
     to_compress: u32,
     /// The number of datagrams that were read since the socket was last empty.
@@ -118,12 +81,6 @@ impl SealedSocket {
             }
         }
         sent
-    }
-
-    async fn encode(&mut self, envelope: ChitchatEnvelope) -> Outcome<Vec<u8>> {
-        self.loopback_codec.codec.send(self.loopback_codec.at, envelope).await?;
-        let length = self.loopback_codec.tap.recv(&mut self.buffer).await?;
-        Ok(self.buffer.get(..length).unwrap_or_default().to_vec())
     }
 
     async fn send_message(&mut self, to: SocketAddr, message: &[u8]) -> usize {
@@ -149,7 +106,7 @@ impl SealedSocket {
     }
 
     /// Waits for a datagram that contains a message, and passes the message to the codec.
-    async fn receive(&mut self) -> Outcome<SocketAddr> {
+    async fn receive(&mut self) -> Outcome<()> {
         loop {
             let (length, from) = match self.read().await {
                 // Sessions are keyed by the address that this node sends to.
@@ -166,8 +123,8 @@ impl SealedSocket {
             }
             let message = opened.payload.and_then(|payload| self.parts.join(from, payload));
             if let Some(message) = message.filter(|message| message.len() <= MAX_MESSAGE) {
-                self.loopback_codec.tap.send(&message).await?;
-                return Ok(from);
+                self.codec.decode(from, &message).await;
+                return Ok(());
             }
         }
     }
@@ -191,7 +148,9 @@ impl Socket for SealedSocket {
             envelope.version = ProtocolVersion::V1;
         }
         let is_plain = envelope.version == PLAIN;
-        let message = self.encode(envelope).await?;
+        let Some(message) = self.codec.encode(envelope, &mut self.buffer).await else {
+            return Ok(SendOutcome { num_bytes_sent: 0 });
+        };
         if is_request {
             self.exchanges.requested(to);
             if is_plain && message.len() > MAX_PART {
@@ -200,8 +159,10 @@ impl Socket for SealedSocket {
         }
         if self.parts.needs_fragments(to, &message) {
             // If the network drops the fragments, this still tells the peer that this node reads parts.
-            let announcement = self.encode(ChitchatEnvelope { version: PLAIN, message: empty }).await?;
-            self.send_message(to, &announcement).await;
+            let announcement = ChitchatEnvelope { version: PLAIN, message: empty };
+            if let Some(announcement) = self.codec.encode(announcement, &mut self.buffer).await {
+                self.send_message(to, &announcement).await;
+            }
         }
         Ok(SendOutcome { num_bytes_sent: self.send_message(to, &message).await })
     }
@@ -209,30 +170,14 @@ impl Socket for SealedSocket {
     async fn recv(&mut self) -> Outcome<RecvOutcome> {
         warren_tasks::injection::point("gossip");
         loop {
-            let (from, until) = match self.decoding {
-                Some(decoding) => decoding,
-                None => {
-                    let decoding = (self.receive().await?, Instant::now() + DECODE_TIMEOUT);
-                    *self.decoding.insert(decoding)
+            // Chitchat may have cancelled the previous call while a message was being decoded.
+            if let Some(received) = self.codec.decoded().await {
+                if matches!(received.envelope.message, ChitchatMessage::SynAck { .. }) {
+                    self.exchanges.responded(received.from_addr);
                 }
-            };
-            match timeout_at(until, self.loopback_codec.codec.recv()).await {
-                Ok(received) => {
-                    let received = received?;
-                    if received.from_addr == self.loopback_codec.at {
-                        self.decoding = None;
-                        if matches!(received.envelope.message, ChitchatMessage::SynAck { .. }) {
-                            self.exchanges.responded(from);
-                        }
-                        return Ok(RecvOutcome { from_addr: from, ..received });
-                    }
-                }
-                Err(_) => {
-                    tracing::debug!(%from, "ignoring malformed gossip");
-                    self.loopback_codec = LoopbackCodec::new().await?;
-                    self.decoding = None;
-                }
+                return Ok(received);
             }
+            self.receive().await?;
         }
     }
 }
@@ -240,6 +185,8 @@ impl Socket for SealedSocket {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn bad_cluster() -> ChitchatEnvelope {
