@@ -1,12 +1,12 @@
 //! Checks the configured peers: name resolution, reachability, authentication and clock skew.
 
-use std::io::Error;
+use std::io::{Error, ErrorKind};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
 
 use warren_config::{AddressFamily, Config};
-use warren_membership::{NodeInfo, probe};
-use warren_sockets::{effective, family, is_port_closed, source_towards, supports};
+use warren_membership::{NodeInfo, ProbeError, probe};
+use warren_sockets::{effective, family, source_towards, supports};
 use warren_trust::Trust;
 
 use super::Finding;
@@ -103,8 +103,12 @@ fn check_peer(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::r
             let says = format!("the node at {at} accepts this node; it runs an older version that reports no details");
             return vec![Finding::ok(PEERS, says)];
         }
+        Err(ProbeError::Timeout) => {
+            let advice = "check whether that node is suspended or overloaded, or a firewall drops its packets";
+            return vec![Finding::problem(PEERS, format!("the node at {at} does not respond"), advice)];
+        }
         Err(why) => {
-            let advice = "all nodes need the same cluster.secret-file, or none";
+            let advice = "all nodes need the same cluster.secret-file, or none; otherwise, check the firewall";
             return vec![Finding::problem(PEERS, format!("the node at {at} rejects this node: {why}"), advice)];
         }
     };
@@ -127,9 +131,11 @@ fn check_peer(config: &Config, trust: &Trust, at: SocketAddr, runtime: &tokio::r
 }
 
 fn unreachable(at: SocketAddr, error: &Error, option: &str) -> Finding {
-    if is_port_closed(error) {
+    // A reset after the handshake comes from a firewall more often than from a node that is just stopping.
+    if error.kind() == ErrorKind::ConnectionRefused {
         let says = format!("connection refused at {at} ({option})");
-        return Finding::warning(PEERS, says, "start that node, unless it is meant to join later");
+        let advice = "start that node, unless it is meant to join later; if it is running, check the firewall";
+        return Finding::warning(PEERS, says, advice);
     }
     let says = format!("{at} ({option}) is unreachable: {error}");
     Finding::problem(PEERS, says, "open this port between the nodes: TCP, and also UDP for membership")
@@ -176,6 +182,20 @@ mod tests {
         let found = check(&config(&["nobody.invalid:7200".to_owned()]));
         assert_eq!(found[0].grade, Grade::Problem, "{found:?}");
         assert!(found[0].says.starts_with("cluster.seeds: nobody.invalid:7200 does not resolve"), "{found:?}");
+    }
+
+    #[test]
+    fn a_reset_connection_is_a_problem() {
+        let at = SocketAddr::from(([127, 0, 0, 9], 7200));
+        assert_eq!(unreachable(at, &ErrorKind::ConnectionReset.into(), "cluster.seeds").grade, Grade::Problem);
+    }
+
+    #[test]
+    fn a_silent_peer_is_not_said_to_reject_the_secret() {
+        let silent = TcpListener::bind("127.0.0.9:0").unwrap();
+        let found = check(&config(&[silent.local_addr().unwrap().to_string()]));
+        assert_eq!(grades(&found), [(NAMES, Grade::Ok), (PEERS, Grade::Problem)], "{found:?}");
+        assert!(found[1].says.ends_with("does not respond"), "{found:?}");
     }
 
     #[test]
