@@ -74,7 +74,7 @@ pub(super) async fn watch(node: Arc<Node>, clients: Arc<Clients>) {
         }
         let before = std::mem::replace(&mut drops, times_dropped());
         if drops != before {
-            let reason = "this node was unreachable for so long that its exclusive and transient queues were deleted";
+            let reason = "the other nodes could not reach this node, and deleted its exclusive and transient queues";
             let connections = node.registry.close(|_, access| (!access.is_link()).then(|| reason.to_owned()));
             warn!(connections, "closing the connections of clients: {reason}");
         }

@@ -194,7 +194,7 @@ fn describe(Finding { node, symptom }: &Finding, state: &State) -> String {
         Symptom::Starved { delay } => format!("{own} repeatedly waits {} for a CPU", millis(delay)),
         Symptom::NoLease => format!("{own} gets no lease from the catalog leader"),
         Symptom::Unreachable { peer, port } => {
-            format!("{own} cannot reach {} on {}", state.name_of(peer), ports(peer, port, state))
+            format!("{own} cannot communicate with {} on {}", state.name_of(peer), ports(peer, port, state))
         }
         Symptom::DropsLargePackets { peer } => {
             format!("large packets {} are lost, as with a wrong MTU", between(peer))

@@ -147,10 +147,10 @@ impl Kind {
         match self {
             Self::SlowDisk => &["syncs in"],
             Self::SlowLink => &["the latency between"],
-            Self::LossyLink => &["are lost", "cannot reach", "the latency between"],
+            Self::LossyLink => &["are lost", "cannot communicate", "the latency between"],
             Self::Block(Traffic::LargePackets) => &["large packets"],
             Self::Block(Traffic::Gossip) => &["receives no gossip"],
-            Self::Block(_) | Self::Cut { .. } => &["cannot reach", "receives no gossip"],
+            Self::Block(_) | Self::Cut { .. } => &["cannot communicate", "receives no gossip"],
         }
     }
 }
