@@ -108,6 +108,8 @@ class Census:
     queue: str
     ready: int
     removed: dict[str, int] = field(default_factory=dict)
+    # The dead letters that were still waiting for their target afterwards.
+    deferred: int = 0
 
 
 @dataclass

@@ -577,6 +577,17 @@ class Counts(OracleTest):
         for removed in ({"acknowledged": 1}, {"acknowledged": 1, "maxlen": 1}, {"expired": 2}, {"acknowledged": 2, "expired": 1}):
             self.expect(story().count(0, **removed), "exit count")
 
+    def test_only_at_least_once_keeps_dead_letters_and_only_for_a_deleted_target(self) -> None:
+        for strategy, lifetime, deferred, rules in (("at-least-once", "auto-delete", 1, []),
+                                                    ("at-least-once", "auto-delete", 0, ["exit count"]),
+                                                    ("at-least-once", "auto-delete", 2, ["exit count"]),
+                                                    ("at-most-once", "auto-delete", 1, ["exit count"]),
+                                                    ("at-least-once", "durable", 1, ["exit count", "lost"])):
+            story = Story(DEAD_LETTERS | {"x-dead-letter-strategy": strategy}, type="quorum").publish(1).deliver(1, "a", 2, verdict="reject")
+            story.plan.queue("dead").lifetime = lifetime
+            story.ledger.censuses.append(Census("q", 0, deferred=deferred))
+            self.expect(story, *rules)
+
 
 class Precedence(unittest.TestCase):
     def effective(self, kind: str, key: str, argument: object, in_policy: object, **policy: Any) -> object:

@@ -222,6 +222,7 @@ class Trial:
         for queue, census in zip(self.lasting, censuses, strict=True):
             row = self.row(queue)
             census.removed = row.get("messages_removed", {})
+            census.deferred = row["messages_deferred"]
             if queue.type != "stream" and row["messages"]:
                 self.inspector.violations.append(Violation("count", f"{queue.name} reports {row['messages']} messages, and delivers none"))
         self.ledger.censuses = censuses

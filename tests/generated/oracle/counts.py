@@ -109,6 +109,11 @@ def is_certainly_stored(journeys: Journeys, queue: Queue, stay: Stay) -> bool:
     return is_confirmed or stay.message.id in journeys.history.by_queue[queue.name]
 
 
+def keeps_unroutable(history: History, queue: Queue) -> bool:
+    """Whether the queue's final rules defer dead letters that have no route."""
+    return queue.type == "quorum" and history.rules(queue.name)[-1].get("dead-letter-strategy") == "at-least-once"
+
+
 def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator[Violation]:
     stays = list(journeys.stays[queue.name].values())
     extras = journeys.crowds[queue.name].max_extras
@@ -117,6 +122,9 @@ def exit_counts_of(journeys: Journeys, queue: Queue, census: Census) -> Iterator
     removed = {reason: count for reason, count in census.removed.items() if reason != "repeated"}
     has_temporary_target = any(journeys.history.plan.queue(target).is_temporary
                                for stay in stays for exit in stay.exits for target in exit.targets)
+    if has_temporary_target and census.deferred and keeps_unroutable(journeys.history, queue):
+        # Their moves cannot end, because the target has been deleted.
+        removed["moved"] = removed.get("moved", 0) + census.deferred
     for reason, count in removed.items():
         counted = "moved" if reason == "unroutable" and has_temporary_target else reason
         permitted = sum(any(counted_as(it) == counted for it in stay.exits) for stay in stays)
