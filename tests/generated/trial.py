@@ -20,7 +20,7 @@ from tests.generated.plan import PROBES, Plan, Queue, Table, final_reader
 from tests.generated.workers import ConsumingWorker, PublishingWorker, Worker
 from tests.support.cluster import eventually
 
-# A wait ends after this long without a delivery. The oracle then decides whether the manual permits the standstill.
+# A wait ends after this long without a new message. The oracle then decides whether the manual permits the standstill.
 STANDSTILL_SECONDS = MAX_WAIT_SECONDS + 10
 # The time for publishes after the last step.
 TAIL_SECONDS = 1.5
@@ -114,11 +114,11 @@ class Trial:
             raise Failed(f"consumers cannot attach: {[(it.name, it.error) for it in workers if not it.is_attached]}") from None
 
     def await_progress(self, is_done: Callable[[], bool], workers: list[ConsumingWorker]) -> bool:
-        """Waits for a condition for as long as these consumers receive messages, and returns whether it holds."""
+        """Waits for a condition for as long as these consumers receive new messages, and returns whether it holds."""
         started = time.monotonic()
         while not is_done():
             self.cluster.check()
-            if time.monotonic() > max([started, *(it.last_delivery for it in workers)]) + STANDSTILL_SECONDS:
+            if time.monotonic() > max([started, *(it.last_progress for it in workers)]) + STANDSTILL_SECONDS:
                 return False
             time.sleep(0.3)
         return True

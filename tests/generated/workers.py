@@ -129,7 +129,9 @@ class ConsumingWorker(Worker):
         if self.queue.is_temporary:
             # The queue lives on the node that declared it.
             self.nodes = itertools.repeat(next(self.nodes))
-        self.last_delivery = -NEVER
+        self.last_progress = -NEVER
+        # The messages that it has received since it began to acknowledge all of them.
+        self.finished: set[str] = set()
         self.received = 0
         self.has_declined = False
         # The messages that the publishers have recorded, by ID.
@@ -151,9 +153,13 @@ class ConsumingWorker(Worker):
         super().run()
 
     def record(self, session: Session, incoming: base.Incoming) -> Delivery:
-        self.last_delivery = time.monotonic()
         self.received += 1
         name = base.name_in(incoming.body)
+        # Duplicates may never end: a target with `reject-publish-dlx` dead-letters each retry of a blocked shovel.
+        if name not in self.finished:
+            self.last_progress = time.monotonic()
+        if self.is_calm:
+            self.finished.add(name)
         self.messages |= {it.id: it for it in self.ledger.messages[len(self.messages):]}
         is_intact = name in self.messages and incoming.body == base.body_of(name, self.messages[name].size)
         delivery = Delivery(name, session.id, incoming.arrived, incoming.redelivered, is_intact)
