@@ -35,8 +35,9 @@ Measures = dict[str, Measure]
 # The gauges that describe the live state, with their allowances. Their labels name the workload's virtual host, and the queue.
 GAUGES = {
     # Retention spares the newest messages of a stream, and each failover adds an entry. In a compacted stream, the entries of
-    # the remaining messages and those after the last one keep their records, such as one per producer of a wave.
-    "warren_queue_bytes": 24 * KIB,
+    # the remaining messages and those after the last one keep their records, such as one per producer of a wave. Their size
+    # depends on how the wave was batched, and differs by up to 40 KB between rounds.
+    "warren_queue_bytes": 48 * KIB,
     "warren_queue_messages_unacked": 0,
     "warren_queue_message_groups": 0,
     "warren_stream_table_rows": 0,
