@@ -23,7 +23,7 @@ from tests.support.jars import JVM
 
 RECORDING = differences.HERE / "recording.json.xz"
 # The later ones reach rare differences.
-RECORDED_SEEDS = (*range(1, 35), 1009, 2029, 2031, 2140, 2364, 2381, 5586)
+RECORDED_SEEDS = (*range(1, 35), 1009, 2029, 2031, 2140, 2364, 2381, 5586, 105329871)
 THREADS = 4
 # Programs leave their topics behind, so the brokers are replaced after this many.
 PROGRAMS_PER_BROKER = 100
