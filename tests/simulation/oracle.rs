@@ -64,8 +64,8 @@ struct QueueFacts {
     delivered: HashSet<u64>,
     held: HashMap<u64, Holder>,
     purged: bool,
-    /// Messages that were handed over to be moved on.
-    moved: HashSet<u64>,
+    /// Messages that were handed over to be moved on, and the epoch in which that first happened.
+    moved: HashMap<u64, Epoch>,
     /// What other sites have of this queue.
     sites: Sites,
 }
@@ -128,7 +128,7 @@ impl Default for QueueFacts {
             delivered: HashSet::new(),
             held: HashMap::new(),
             purged: false,
-            moved: HashSet::new(),
+            moved: HashMap::new(),
             sites: Sites::default(),
         }
     }
@@ -157,8 +157,8 @@ impl QueueFacts {
         self.histories.iter().rev().find_map(|history| history.messages.get(&offset))
     }
 
-    /// Whether a later leader than that of `sent` has committed the message's settle. In the same epoch, a delivery may
-    /// be on its way while another holder's settle is committed.
+    /// Whether the message's settle is committed, and a later leader than that of `sent` has written it. A leader may
+    /// write another holder's settle while its own delivery is on its way, and its successor may commit that entry.
     fn is_settled_after(&self, offset: u64, sent: Epoch) -> bool {
         let Some(settled) = self.now().settled.get(&offset) else { return false };
         // One takeover has lost the settle (§6.3), and the next has brought it back. The leader in between never had it.
@@ -166,13 +166,13 @@ impl QueueFacts {
         let was_missing = takeovers.rfind(|(_, history)| history.since <= sent).is_some_and(|(parting, history)| {
             settled.position.epoch < history.since && !parting.has_kept(settled.position)
         });
-        settled.epoch > sent && !was_missing
+        settled.position.epoch > sent && !was_missing
     }
 
-    /// Whether the leader of this epoch has committed a consumer's acknowledgement or rejection of the message.
+    /// Whether the leader of this epoch has written the committed acknowledgement or rejection of the message.
     fn is_answered_in(&self, offset: u64, epoch: Epoch) -> bool {
         let is_answer = |reason| matches!(reason, SettleReason::Acked | SettleReason::Rejected);
-        self.now().settled.get(&offset).is_some_and(|settled| settled.epoch == epoch && is_answer(settled.reason))
+        self.now().settled.get(&offset).is_some_and(|it| it.position.epoch == epoch && is_answer(it.reason))
     }
 
     fn was_committed(&self, message: u64) -> bool {
@@ -287,12 +287,12 @@ impl Oracle {
     }
 
     /// A message is handed over to be moved on.
-    pub(crate) fn moved(&mut self, queue: QueueId, transfer: &Transfer, wall: u64) {
+    pub(crate) fn moved(&mut self, queue: QueueId, epoch: Epoch, transfer: &Transfer, wall: u64) {
         self.moves += 1;
         let offset = transfer.offset.0;
         let id = id(&transfer.message);
         let facts = self.queue(queue);
-        facts.moved.insert(offset);
+        facts.moved.entry(offset).or_insert(epoch);
         let message = facts.known(offset).copied();
         let same = facts.is(offset, id);
         let known = match transfer.reason {
@@ -404,6 +404,11 @@ impl Oracle {
         facts.leases.sent(offset, to, (epoch, now));
         let has_claimed = to == by.node || facts.leases.claimants.contains(&(epoch, to));
         let settled = facts.history(epoch).settled.get(&offset).is_some_and(|settled| settled.epoch <= epoch);
+        // An unclean takeover may lose the note of the transfer.
+        let is_moved = facts.partings.is_empty() && facts.moved.get(&offset).is_some_and(|moved| *moved <= epoch);
+        self.check(!is_moved, || {
+            violation!(DeliveredAfterTransfer, "{queue:?}: {by:?} in {epoch:?} sent out {offset} after its transfer")
+        });
         self.check(has_claimed, || {
             violation!(UnclaimedDelivery, "{queue:?}: {by:?} in {epoch:?} sent {offset} to {to:?}")
         });

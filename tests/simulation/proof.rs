@@ -26,6 +26,7 @@ mutations! {
     GiveBackAtOnce => DoubleDelivery,
     IgnoreSilentRecipients => DoubleDelivery,
     DeliverBelowFloor => DoubleDelivery | StaleDelivery,
+    MoveBeforeNote => DeliveredAfterTransfer,
     SettleBeforeArrival => RuleBroken,
     ReserveUncommitted => ReservationBroken,
     ForgetReserved => ReservationBroken,

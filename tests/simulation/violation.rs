@@ -32,6 +32,8 @@ pub(crate) enum Kind {
     DoubleDelivery,
     /// A message is delivered after its settle was committed.
     DeliveredAfterSettle,
+    /// A message is delivered although it was handed to the mover.
+    DeliveredAfterTransfer,
     /// A deposed leader's delivery reaches a client after its successor has served that offset.
     StaleDelivery,
     /// A message overtakes an earlier one of its group, or two messages of a group are held at once.

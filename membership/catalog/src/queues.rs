@@ -520,6 +520,11 @@ impl State {
         changes.push(Change::QueueDeleted { queue: id, vhost: queue.vhost, name: queue.name });
     }
 
+    /// The exclusive queues of a connection.
+    pub fn owned_by(&self, owner: &Owner) -> impl Iterator<Item = QueueId> {
+        self.index.owned.get(owner).into_iter().flatten().copied()
+    }
+
     pub(super) fn drop_owned(&mut self, owner: &Owner, changes: &mut Vec<Change>) -> Result<Outcome, Refusal> {
         for id in self.index.owned.get(owner).cloned().unwrap_or_default() {
             self.remove_queue(id, changes);

@@ -117,6 +117,7 @@ rules! {
         GiveBackAtOnce "§6.7" "redeliver a lost node's messages before its lease has expired",
         IgnoreSilentRecipients "§6.7" "a new leader serves although a recorded recipient has not claimed",
         DeliverBelowFloor "§6.7" "deliver early a message that an earlier leader can still deliver",
+        MoveBeforeNote "§4.7" "transfer a dead letter before its note is committed",
         SettleBeforeArrival "§4.7" "settle a dead letter before it has arrived",
         ReserveUncommitted "§4.9" "deliver to a link before the reservation is committed",
         ForgetReserved "§4.9" "a new leader ignores reservations",

@@ -76,7 +76,7 @@ pub(super) struct Done {
 pub(super) struct Around<'a> {
     pub(super) rules: &'a Arc<Rules>,
     /// Messages that were handed over to be moved on.
-    pub(super) moved: &'a HashSet<u64>,
+    pub(super) moved: &'a HashMap<u64, Epoch>,
 }
 
 /// The messages of an entry that were refused, and are only kept to be moved on.
@@ -236,7 +236,7 @@ impl History {
         let good = rules::allow(around.rules, reason)
             && match reason {
                 SettleReason::Expired => due.is_some_and(|due| due <= time),
-                SettleReason::DeadLettered => around.moved.contains(&offset),
+                SettleReason::DeadLettered => around.moved.contains_key(&offset),
                 _ => true,
             };
         if good {

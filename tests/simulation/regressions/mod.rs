@@ -14,6 +14,8 @@ fn a_delivery_in_transit_may_arrive_after_its_settle_and_a_failover() {
     let history = parse(include_str!("settled_in_transit.json"));
     let world = play(&history).unwrap_or_else(|violation| panic!("{violation}"));
     assert!(world.oracle.overtaken > 0, "no delivery arrives that late");
+    // With this timing, the successor commits the entry with the acknowledgement.
+    play(&History { jitter: 326, ..history }).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 /// The only intact copy of an entry is in a replica that node 3 retains after a move.

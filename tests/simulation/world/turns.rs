@@ -168,7 +168,7 @@ impl World {
         let Transfers::Move(epoch, transfers) = said else { return };
         let wall = self.nodes[node].wall(self.now);
         for transfer in &transfers {
-            self.oracle.moved(queue, transfer, wall);
+            self.oracle.moved(queue, epoch, transfer, wall);
         }
         let mut offsets: Vec<Offset> = transfers.iter().map(|transfer| transfer.offset).collect();
         while !offsets.is_empty() {

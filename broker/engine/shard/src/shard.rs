@@ -326,7 +326,7 @@ impl Shard {
                 self.with_existing(queue, effects, |local, turn| local.transferred(epoch, offsets, dropped, turn))
             }
             Input::Deferred(queue, epoch, deferrals) => {
-                self.with_existing(queue, effects, |local, turn| local.deferred(epoch, deferrals, turn))
+                self.with_existing(queue, effects, |local, _| local.deferred(epoch, deferrals))
             }
             Input::Remove(queue, offsets, exit) => {
                 self.with_existing(queue, effects, |local, turn| local.remove(offsets, exit, turn))

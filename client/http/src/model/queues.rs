@@ -256,7 +256,7 @@ pub struct LocalQueue {
     /// How well the consumers keep up. Nodes of earlier releases do not report it.
     #[serde(default)]
     pub backlog: Backlog,
-    /// Dead letters, due messages and notifications that wait for a target queue or a route.
+    /// Dead letters, due messages and notifications that wait for a target queue, a route or replicas.
     #[serde(default)]
     pub deferred: u64,
     /// Message groups that have messages in the queue.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use warren_broker::ports::ProposalError;
-use warren_catalog::{Command, Refusal};
+use warren_catalog::{Command, Queue, Refusal, State};
 use warren_queue_messages::Closing;
 use warren_shard::step::{Local, ToChannel};
 use warren_types::QueueId;
@@ -18,13 +18,21 @@ use crate::context::{Context, ProposalResult};
 /// Longer than a failover. A queue that takes longer lacks the mirrors to commit, so no client can observe it either.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Whether a queue has a dead-letter exchange, and the leaders and replicas to complete its transfers. Only then is it
+/// useful to wait for them before an unconditional deletion.
+pub(super) fn can_transfer_dead_letters(catalog: &State, queue: QueueId) -> bool {
+    let can_commit = |queue: &Queue| queue.assignment.leader.is_some() && !queue.assignment.is_short();
+    catalog.queue(queue).is_some_and(|queue| catalog.limits_in_force(queue).dead_letter_exchange.is_some())
+        && catalog.partitions(queue).all(|(_, partition)| can_commit(partition))
+}
+
 /// The queues that one operation waits for.
 #[derive(Debug, Default)]
-pub(super) struct Barrier {
+pub(crate) struct Barrier {
     deadline: Option<Instant>,
     /// The queues that have not answered, by request.
     requests: FxHashMap<u64, QueueId>,
-    /// The auto-delete queues that are being deleted, by proposal.
+    /// The queues that are being deleted, by proposal.
     deletions: FxHashMap<u64, QueueId>,
 }
 
@@ -36,8 +44,24 @@ impl Barrier {
         barrier
     }
 
+    /// Creates a barrier that deletes the connection's exclusive queues which may have dead letters in transit, after
+    /// those have arrived.
+    pub(crate) fn of_exclusive_queues(ctx: &mut Context, channel: u16) -> Self {
+        let queues: Vec<QueueId> = {
+            let catalog = ctx.broker().catalog();
+            catalog.owned_by(&ctx.owner()).filter(|queue| can_transfer_dead_letters(&catalog, *queue)).collect()
+        };
+        let connection = ctx.info.id;
+        let mut barrier = Self::default();
+        for queue in queues {
+            let request = barrier.add_request(ctx, queue);
+            ctx.batch.push(queue, Local::Close { connection, channel, request, if_unused: false, if_empty: false });
+        }
+        barrier
+    }
+
     /// Whether all queues have answered or the barrier has timed out.
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.requests.is_empty() && self.deletions.is_empty()
             || self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
@@ -55,20 +79,26 @@ impl Barrier {
             lost_consumer && declared.auto_delete
         };
         let connection = ctx.info.id;
-        let request = ctx.clients.next_request_id();
+        let request = self.add_request(ctx, queue);
         let message = if may_delete {
             Local::Close { connection, channel, request, if_unused: true, if_empty: false }
         } else {
             Local::Barrier { connection, channel, request }
         };
+        ctx.batch.push(queue, message);
+    }
+
+    /// Returns the number of a new request to this queue, whose answer the barrier waits for.
+    fn add_request(&mut self, ctx: &mut Context, queue: QueueId) -> u64 {
+        let request = ctx.clients.next_request_id();
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + TIMEOUT);
         ctx.barrier_deadline = ctx.barrier_deadline.max(Some(deadline));
-        ctx.batch.push(queue, message);
         self.requests.insert(request, queue);
+        request
     }
 
     /// Handles an event, which may be a queue's answer.
-    pub(super) fn on_event(&mut self, ctx: &mut Context, channel: u16, event: &ToChannel) {
+    pub(crate) fn on_event(&mut self, ctx: &mut Context, channel: u16, event: &ToChannel) {
         match event {
             ToChannel::Counted { request, .. } | ToChannel::Gone { request } => {
                 self.requests.remove(request);
@@ -85,7 +115,7 @@ impl Barrier {
     }
 
     /// Handles the result of a proposal, which may be the deletion of one of the queues.
-    pub(super) fn on_proposal(&mut self, ctx: &mut Context, channel: u16, answer: &ProposalResult) {
+    pub(crate) fn on_proposal(&mut self, ctx: &mut Context, channel: u16, answer: &ProposalResult) {
         let Some(queue) = self.deletions.remove(&answer.proposal) else { return };
         // The queue's assignment changed after its leader had agreed, so ask again. If the catalog is unavailable, the
         // leader retries the deletion itself.

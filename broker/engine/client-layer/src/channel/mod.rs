@@ -49,7 +49,7 @@ use crate::confirms::ConfirmTracker;
 use crate::context::{Context, ProposalResult, QueueEvent};
 use crate::error::{ChannelError, LimitError};
 use crate::report::{ChannelReport, ConsumerReport};
-use barrier::Barrier;
+pub(crate) use barrier::Barrier;
 pub use closing::ClosingChannel;
 use consume::{Cancellation, Consumer};
 pub use consume::{Consume, unique_name};

@@ -3,11 +3,12 @@
 use warren_broker::delivery::direct::Address;
 use warren_broker::operations::{Change, OperationError, Operations, Present};
 use warren_broker::ports::ProposalError;
-use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, Verb};
+use warren_catalog::{Arguments, Command, DeclareQueue, Outcome, Refusal, State, Verb};
 use warren_queue_messages::Closing;
 use warren_shard::step::Local;
 use warren_types::{Epoch, QueueId, Version};
 
+use super::barrier::can_transfer_dead_letters;
 use super::consume::unique_name;
 use super::{Channel, Pending, Reply, Sink};
 use crate::context::Context;
@@ -97,6 +98,27 @@ pub(super) enum AfterCount {
     Delete(Deletion),
 }
 
+/// The request to a queue's leader that precedes its deletion.
+enum LeaderRequest {
+    Count,
+    Close,
+}
+
+impl LeaderRequest {
+    /// Returns `None` if the deletion does not involve the leader.
+    fn before(delete: &Delete, queue: QueueId, catalog: &State) -> Option<Self> {
+        if delete.if_unused || delete.if_empty || can_transfer_dead_letters(catalog, queue) {
+            return Some(Self::Close);
+        }
+        let assignments = || catalog.partitions(queue).map(|(_, partition)| &partition.assignment);
+        if !delete.count_messages || assignments().any(|assignment| assignment.leader.is_none()) {
+            return None;
+        }
+        // Below `min-in-sync`, an automatic deletion may be waiting for transfers. The leader then answers no count.
+        Some(if assignments().any(|assignment| assignment.is_short()) { Self::Close } else { Self::Count })
+    }
+}
+
 impl Channel {
     /// Declares, deletes, binds or unbinds with one of the [`Operations`], and replies [`Reply::Done`] when all nodes
     /// have applied the change.
@@ -180,9 +202,9 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         let found = ctx.operate(|operations| {
             let queue = operations.queue(&request.name, Some(Verb::Configure))?;
-            Ok((queue, operations.catalog.partitions(queue).all(|(_, queue)| queue.assignment.leader.is_some())))
+            Ok((queue, LeaderRequest::before(&request, queue, operations.catalog)))
         });
-        let (queue, has_leader) = match found {
+        let (queue, leader_request) = match found {
             Err(error) if error.is_not_found() => {
                 ctx.require_lease()?;
                 sink.reply(Reply::QueueDeleted(0));
@@ -191,14 +213,11 @@ impl Channel {
             found => found?,
         };
         ctx.await_current_names()?;
-        let Delete { if_unused, if_empty, count_messages, .. } = request;
         let deletion = Deletion { queue, request };
-        if if_unused || if_empty {
-            self.close_queue(ctx, deletion);
-        } else if count_messages && has_leader {
-            self.count_messages(ctx, queue, AfterCount::Delete(deletion));
-        } else {
-            self.propose_deletion(ctx, deletion, None, 0);
+        match leader_request {
+            Some(LeaderRequest::Close) => self.close_queue(ctx, deletion),
+            Some(LeaderRequest::Count) => self.count_messages(ctx, queue, AfterCount::Delete(deletion)),
+            None => self.propose_deletion(ctx, deletion, None, 0),
         }
         Ok(())
     }
@@ -237,8 +256,8 @@ impl Channel {
         }
     }
 
-    /// Asks the leader to check the conditions of a deletion. If they hold, the leader closes the queue, so that they
-    /// still hold when the catalog deletes it.
+    /// Asks the leader to finish its transfers and check the conditions of a deletion. If they hold, the leader closes the
+    /// queue, so that they still hold when the catalog deletes it.
     fn close_queue(&mut self, ctx: &mut Context, deletion: Deletion) {
         let request = ctx.clients.next_request_id();
         let connection = ctx.info.id;

@@ -13,17 +13,21 @@ use warren_broker::ports::{Broker, ProposalError};
 use warren_catalog::{Command, Owner};
 
 use super::Connection;
-use crate::channel::{Channel, ClosingChannel};
+use crate::channel::{Barrier, Channel, ClosingChannel};
 use crate::context::{Answer, Context, ProposalResult};
 
 /// The bounds of the exponential backoff between attempts to delete exclusive queues.
 const MIN_RETRY: Duration = Duration::from_millis(200);
 const MAX_RETRY: Duration = Duration::from_secs(5);
+/// The channel number on the requests of the connection itself. Their answers are recognized by the request's number.
+const NO_CHANNEL: u16 = 0;
 
 /// A connection whose channels are closed. It stays in the registry until it is dropped.
 pub struct ClosingConnection {
     context: Context,
     channels: FxHashMap<u16, ClosingChannel>,
+    /// Waits for the dead letters of the exclusive queues.
+    dead_letters: Barrier,
     /// The task that deletes the exclusive queues.
     cleanup: Option<JoinHandle<()>>,
 }
@@ -38,15 +42,19 @@ impl Connection {
             streams.charge_until_confirmed();
         }
         closing.extend(open.into_iter().map(|channel| channel.close(&mut context)));
+        let dead_letters = match context.owns_queues {
+            true => Barrier::of_exclusive_queues(&mut context, NO_CHANNEL),
+            false => Barrier::default(),
+        };
         if let Some(events) = context.events() {
             events.connection_closed();
         }
         context.counters.connections_closed += 1;
         context.flush();
         let channels = closing.into_iter().map(|channel| (channel.number(), channel)).collect();
-        let mut connection = ClosingConnection { context, channels, cleanup: None };
+        let mut connection = ClosingConnection { context, channels, dead_letters, cleanup: None };
         // Barriers still need the results of pending proposals, so the cleanup cannot take them yet.
-        if connection.context.proposals.is_empty() {
+        if connection.context.proposals.is_empty() && connection.dead_letters.is_done() {
             connection.start_cleanup();
         }
         connection
@@ -56,24 +64,26 @@ impl Connection {
 impl ClosingConnection {
     /// Waits until the queues have processed the closing of all channels, or the barriers time out.
     pub async fn wait_for_queues(&mut self) {
-        let Self { context, channels, .. } = self;
+        let Self { context, channels, dead_letters, .. } = self;
         loop {
             channels.retain(|_, channel| !channel.is_closed());
             context.flush();
             // During an outage no answer would come, and the client must know before its queues are deleted elsewhere.
-            if channels.is_empty() || context.is_closed_by_outage {
+            if channels.is_empty() && dead_letters.is_done() || context.is_closed_by_outage {
                 break;
             }
             let deadline = context.barrier_deadline.unwrap_or_else(Instant::now);
             match timeout_at(deadline, context.next_answer()).await {
                 Ok(Some(Answer::Queues(events))) => {
                     for (number, event) in events {
+                        dead_letters.on_event(context, NO_CHANNEL, &event);
                         if let Some(channel) = channels.get_mut(&number) {
                             channel.on_event(context, &event);
                         }
                     }
                 }
                 Ok(Some(Answer::Proposal(result))) => {
+                    dead_letters.on_proposal(context, NO_CHANNEL, &result);
                     if let Some(channel) = channels.get_mut(&result.channel) {
                         channel.on_proposal(context, &result);
                     }

@@ -485,12 +485,11 @@ impl LocalQueue {
     }
 
     /// The mover could not complete these transfers.
-    pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>, turn: &mut Turn<'_>) {
-        if let (Some(LeaderSide::Queue(leader)), Some(copy)) = (&mut self.leading, &mut self.copy)
+    pub(crate) fn deferred(&mut self, epoch: Epoch, deferrals: Vec<Deferral>) {
+        if let Some(LeaderSide::Queue(leader)) = &mut self.leading
             && leader.common().epoch == epoch
         {
-            let mut log = Log { clock: turn.cluster.clock(), replica: &mut copy.replica, actions: turn.actions };
-            leader.deferred(deferrals, &mut log);
+            leader.deferred(deferrals);
         }
     }
 

@@ -32,7 +32,7 @@ pub struct QueueStatus {
     pub archive: Option<ArchiveStatus>,
     /// Leader only: the causes that keep the log from shrinking.
     pub pins: Vec<Pin>,
-    /// Leader only: dead letters, due messages and notifications that wait for a target queue or a route.
+    /// Leader only: dead letters, due messages and notifications that wait for a target queue, a route or replicas.
     pub deferred: u64,
     /// Leader only: the message groups that have messages in the queue.
     pub groups: u64,

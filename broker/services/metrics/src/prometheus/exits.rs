@@ -39,7 +39,7 @@ pub(super) fn register(registry: &mut Registry, service: &Metrics, led: &[&Queue
     registry.register("queue_messages_removed", help, removed_by_queue);
     registry.register("messages_discarded", "Messages dropped by queues that this node leads, by reason", discarded);
     registry.register("queue_messages_discarded", "Messages dropped by the queue, by reason", discarded_by_queue);
-    let help = "Dead letters, due messages and notifications that wait for a target queue or a route";
+    let help = "Dead letters, due messages and notifications that wait for a target queue, a route or replicas";
     gauge(registry, "messages_deferred", help, led.iter().map(|status| status.deferred).sum());
     registry.register("queue_messages_deferred", help, deferred);
 }

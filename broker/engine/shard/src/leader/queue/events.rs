@@ -124,8 +124,8 @@ impl Leader {
     }
 
     /// The mover could not complete these transfers.
-    pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, log: &mut Log<'_>) {
-        self.retirement.deferred(deferrals, &self.shared.rules, log);
+    pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>) {
+        deferrals.into_iter().for_each(|deferral| self.retirement.transfers.defer(deferral));
     }
 
     /// The part of the log that this reader needs next, if any, and how many bytes of it.

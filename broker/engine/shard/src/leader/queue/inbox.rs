@@ -6,7 +6,7 @@ use warren_queue_messages::{ONLY_WAITS, ToEntry, ToLeader};
 use warren_types::Process;
 
 use super::admission::{self, Admission};
-use super::queries::Query;
+use super::queries::{Close, Query};
 use super::{Blocker, Leader};
 use crate::cluster::Cluster;
 use crate::leader::Log;
@@ -156,7 +156,8 @@ impl Leader {
             ToLeader::Purge { request } => shared.queries.push(from, Query::Purge(request), false),
             ToLeader::Count { request } => shared.queries.push(from, Query::Count(request), false),
             ToLeader::Close { request, if_unused, if_empty } => {
-                shared.queries.push(from, Query::Close { request, if_unused, if_empty }, false);
+                let close = Close { request, if_unused, if_empty, received_at: cluster.now };
+                shared.queries.push(from, Query::Close(close), false);
             }
             // Only streams are acknowledged by count, or fetched from.
             ToLeader::Acknowledged { .. } | ToLeader::Fetch { .. } => {}
@@ -186,10 +187,13 @@ impl Leader {
                     let answer = ToEntry::Counted { request, ready: counts.ready, consumers: counts.consumers };
                     shared.common.outboxes.to(from).answers.push(answer);
                 }
-                Query::Close { request, if_unused, if_empty } => {
-                    let closing = lifecycle.close(if_unused, if_empty, retirement, shared, log);
-                    shared.common.outboxes.to(from).answers.push(ToEntry::Closed { request, closing });
-                }
+                Query::Close(close) => match lifecycle.close(close, retirement, shared, log) {
+                    Some(closing) => {
+                        let answer = ToEntry::Closed { request: close.request, closing };
+                        shared.common.outboxes.to(from).answers.push(answer);
+                    }
+                    None => shared.queries.push(from, query, false),
+                },
             }
         }
     }

@@ -176,9 +176,10 @@ impl Leader {
         !self.dispatch.has_browsers() && self.queue().is_some_and(is_local)
     }
 
-    /// The number of messages whose transfer waits for a target queue or a route.
+    /// The number of messages whose transfer waits for a target queue, a route, or enough replicas to commit its note.
     pub(crate) fn deferred_count(&self) -> u64 {
-        self.retirement.transfers.deferred()
+        let transfers = &self.retirement.transfers;
+        if self.shared.assignment.is_short() { transfers.unfinished() } else { transfers.deferred() }
     }
 
     /// The exclusive or single active consumer.

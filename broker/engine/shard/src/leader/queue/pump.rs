@@ -143,10 +143,11 @@ impl Leader {
         self.admit(log, cluster, |admission, cx| admission.apply_commands(cx));
         let Self { shared, admission, dispatch, retirement, lifecycle, .. } = self;
         retirement.transfers.retry(cluster.now, &cluster.settings);
-        retirement.transfers.fill(shared, budget, log, &cluster.settings);
+        // The mover's note comes first, because it keeps a successor from delivering before it has applied the others.
         if !retirement.transfers.is_idle() {
             dispatch.recipients.add_mover(cluster.me, &shared.rules, log);
         }
+        retirement.transfers.fill(shared, budget, log, &cluster.settings);
         lifecycle.note_usage(shared, log);
         admission.expire_keys(&shared.rules, log);
         lifecycle.request(retirement, shared, cluster).or_else(|| admission.resizing.request(shared, log))
@@ -162,8 +163,8 @@ impl Leader {
     pub(crate) fn take_transfers(&mut self, me: Process, state: &QueueState, codec: &dyn Codec) -> Vec<Transfers> {
         let Self { shared, dispatch, retirement, .. } = self;
         let mut all: Vec<_> = retirement.transfers.take_unblocked().into_iter().map(Transfers::Unblocked).collect();
-        let mut batch =
-            if dispatch.recipients.may_move(me, shared, state) { retirement.transfers.take() } else { Vec::new() };
+        let may_move = dispatch.recipients.may_move(me, shared, state);
+        let mut batch = if may_move { retirement.transfers.take(state.applied().index) } else { Vec::new() };
         for transfer in &mut batch {
             shared.annotations.apply(transfer.offset, &mut transfer.message, &shared.rules, state, codec);
         }

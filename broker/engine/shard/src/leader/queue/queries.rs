@@ -1,4 +1,4 @@
-//! Requests of entry nodes that wait for an answer: gets, purges, counts, barriers and conditional deletes.
+//! Requests of entry nodes that wait for an answer: gets, purges, counts, barriers and deletions.
 //!
 //! A query must observe its client's earlier returns and publishes, so it waits until those of its process are
 //! committed. If other messages are ready, a get waits only for the returns and for the publishes of its own channel.
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use warren_queue_messages::{ConsumerKey, ToEntry};
 use warren_ranges::RangeSet;
-use warren_types::{Index, Process, Session};
+use warren_types::{Index, Moment, Process, Session};
 
 use crate::leader::Outboxes;
 
@@ -32,13 +32,17 @@ pub(super) enum Query {
     Purge(u64),
     /// The request's number, echoed in the answer.
     Count(u64),
-    /// Close the queue if these conditions hold.
-    Close {
-        /// Echoed in the answer.
-        request: u64,
-        if_unused: bool,
-        if_empty: bool,
-    },
+    Close(Close),
+}
+
+/// A request to close the queue for its deletion, if these conditions hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Close {
+    /// Echoed in the answer.
+    pub(super) request: u64,
+    pub(super) if_unused: bool,
+    pub(super) if_empty: bool,
+    pub(super) received_at: Moment,
 }
 
 /// A query that waits until entry `until` is committed.
@@ -139,7 +143,7 @@ impl Queries {
     pub(super) fn due(&mut self, is_deleting: bool) -> Vec<(Process, Query)> {
         let mut due = Vec::new();
         self.pending.retain(|pending| {
-            let waits = pending.until > self.committed || is_deleting && !matches!(pending.query, Query::Close { .. });
+            let waits = pending.until > self.committed || is_deleting && !matches!(pending.query, Query::Close(_));
             if !waits {
                 due.push((pending.from, pending.query));
             }

@@ -12,6 +12,7 @@ mod offloaded;
 mod publishes;
 mod scheduled;
 mod selectors;
+mod transfers;
 
 use bytes::Bytes;
 use warren_amqp::{FieldTable, PropertiesBuilder, Value};

@@ -183,6 +183,10 @@ fn advise(cause: Cause, diagnosis: &Diagnosis, facts: &Facts<'_>) -> Advice {
             report.sole_consumer.is_some(),
             "Only one consumer is served, so its selector must match all messages.",
         ),
+        Cause::BlockedDeadLetters if row.state == "short" => Advice::new(
+            format!("{} cannot be transferred while the queue is below min-in-sync.", plural(report.deferred, "message")),
+            &["Start or replace the nodes with the missing replicas. Deleting the queue would discard these messages."],
+        ),
         Cause::BlockedDeadLetters => Advice::new(
             format!(
                 "Dead letters cannot reach their target: {} cannot be transferred.",

@@ -31,7 +31,12 @@ fn holding(cause: Option<Cause>, Facts { row, report, .. }: &Facts<'_>) -> Vec<F
             "Waiting for an earlier message of the same group",
             &[Cause::BlockedGroup, Cause::BusyGroup, Cause::NewPartition],
         ),
-        ("deferred", report.deferred, "Waiting for a dead-letter target or a route", &[Cause::BlockedDeadLetters]),
+        (
+            "deferred",
+            report.deferred,
+            "Waiting for a dead-letter target, a route or replicas",
+            &[Cause::BlockedDeadLetters],
+        ),
         ("reserved", reserved, "Reserved for other sites", &[Cause::ReservedForSite]),
     ];
     let mut found = Vec::new();

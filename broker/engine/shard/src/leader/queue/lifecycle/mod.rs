@@ -6,6 +6,9 @@
 //! one on which the decision was based. A late deletion, or one from a former leader, therefore never deletes a message
 //! that has arrived since.
 //!
+//! Dead letters and notifications in transit would be deleted with the queue, so the deletion waits for them. An
+//! unconditional `queue.delete` closes a queue with a dead-letter exchange for this reason alone.
+//!
 //! The queue reopens when its catalog entry changes, which invalidates all earlier deletions. If the deletion does not
 //! happen, the leader requests such a change itself.
 
@@ -21,6 +24,7 @@ use warren_replication::notes::Notes;
 use warren_replication::queue_state::QueueState;
 use warren_types::{Clock, Index, Moment, Process, Version};
 
+use super::queries::Close;
 use super::{Part, Retirement, Shared};
 use crate::cluster::Cluster;
 use crate::leader::{Disconnect, Log};
@@ -33,6 +37,9 @@ use usage::Usage;
 const MAX_CLOSED: u64 = 10_000_000;
 /// The interval between requests to delete an unused queue, in microseconds.
 const DELETION_RETRY: u64 = 1_000_000;
+/// How long a request to close the queue waits for transfers, in microseconds. They may never end, for example while the
+/// bucket with their bodies is down, and an operator must still be able to delete the queue.
+const MAX_TRANSFER_WAIT: u64 = 5_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Closed {
@@ -66,6 +73,11 @@ impl Part for Lifecycle {
     fn inspects_publishes(&self, _: &Shared) -> bool {
         self.is_closed()
     }
+}
+
+/// Whether messages are in transit, or may be once their returns are committed.
+fn has_transfers(retirement: &Retirement, shared: &Shared) -> bool {
+    retirement.transfers.is_in_transit() || shared.queue.is_any_returning()
 }
 
 impl Lifecycle {
@@ -177,20 +189,19 @@ impl Lifecycle {
         self.closed.take_if(|closed| closed.at < version);
     }
 
-    /// Closes the queue if the conditions hold. Uncommitted messages count.
+    /// Closes the queue if the conditions hold. Uncommitted messages count. Returns `None` while it waits for transfers.
     pub(super) fn close(
         &mut self,
-        if_unused: bool,
-        if_empty: bool,
+        Close { if_unused, if_empty, received_at, .. }: Close,
         retirement: &Retirement,
         shared: &Shared,
         log: &Log<'_>,
-    ) -> Closing {
+    ) -> Option<Closing> {
         let counts = shared.queue.counts();
         let version = shared.assignment.version;
         let now = log.clock.now;
         if if_unused && counts.consumers > 0 {
-            return Closing::InUse;
+            return Some(Closing::InUse);
         }
         let is_arriving =
             log.replica.next_offset() > log.queue_state().next_offset() || shared.intake.first_awaited().is_some();
@@ -198,12 +209,29 @@ impl Lifecycle {
         // A link may have cancelled its consumer and still hold messages.
         let is_held = shared.rules.is_link_buffer && counts.unacked > 0;
         if if_empty && (is_arriving || is_stored || is_held) {
-            return Closing::NotEmpty;
+            return Some(Closing::NotEmpty);
+        }
+        // Below `min-in-sync` no transfer can begin, which must not delay an unconditional deletion.
+        let may_wait = if_unused || if_empty || !shared.assignment.is_short();
+        if may_wait && has_transfers(retirement, shared) {
+            if now.micros_since(received_at) < MAX_TRANSFER_WAIT {
+                if !if_empty {
+                    // New messages could keep the transfers from ending. With `if-empty`, they cause a refusal.
+                    self.closed.get_or_insert(Closed { at: version, since: now });
+                }
+                return None;
+            }
+            if if_empty {
+                return Some(Closing::NotEmpty);
+            }
+            if if_unused {
+                return Some(Closing::InUse);
+            }
         }
         self.closed.get_or_insert(Closed { at: version, since: now });
         // The entry node requests the deletion. If it fails to, the leader does so later.
         self.deletion_requested_at = Some(now);
-        Closing::Closed { at: (shared.common.epoch, version), messages: counts.ready }
+        Some(Closing::Closed { at: (shared.common.epoch, version), messages: counts.ready })
     }
 
     /// The request to delete an unused queue, or to change the entry of one that has been closed for too long.
@@ -227,8 +255,7 @@ impl Lifecycle {
             return None;
         }
         self.closed.get_or_insert(Closed { at: shared.assignment.version, since: now });
-        // Dead letters in transit would be deleted with the queue, and a returned message may become one.
-        if retirement.transfers.is_in_transit() || shared.queue.is_any_returning() {
+        if has_transfers(retirement, shared) {
             return None;
         }
         self.deletion_requested_at = Some(now);

@@ -5,7 +5,7 @@
 //! - `returns` counts returns against the delivery limit, and `retry` delays the next delivery.
 //! - `limits` enforces expiry and length limits.
 //! - `transfers` passes dead letters and due messages to the mover in their `order`, and `backlogs` retries them.
-//! - `notes` records deferred transfers for the next leader.
+//! - `notes` records the transfers for the next leader.
 //!
 //! A *retired* message is invisible to consumers. It is settled immediately unless it goes to an exchange, or its
 //! publisher has requested a notification (`x-notify`). It then stays in the log until the mover has published it.

@@ -1,4 +1,8 @@
-//! Records deferred dead letters in the log, so that the next leader can restore them (§6.10).
+//! Records in the log which messages are leaving, before their transfers begin (§4.7).
+//!
+//! The next leader could otherwise decide differently, and deliver a message that has reached its dead-letter queue: it
+//! may have a consumer with room or another clock, and a rejection is lost with the consumer's node. A delayed message
+//! needs no note, because no leader delivers it.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +10,10 @@ use warren_queue::{Capability, Reason, Rules};
 use warren_ranges::RangeSet;
 use warren_replication::notes::{Note, REFUSED};
 use warren_replication::step::Proposal;
+use warren_types::Index;
 
 use super::Retirement;
 use crate::leader::Log;
-use crate::step::Deferral;
 
 /// The reasons for which a message is removed. A reason's position here is its code in the log.
 const LEAVING: [Reason; 6] =
@@ -23,13 +27,6 @@ pub(crate) fn leaving_reason(code: u8) -> Option<Reason> {
 }
 
 impl Retirement {
-    /// The mover could not complete these transfers. They may wait indefinitely, so they are noted.
-    pub(crate) fn deferred(&mut self, deferrals: Vec<Deferral>, rules: &Rules, log: &mut Log<'_>) {
-        let defer = |deferral: Deferral| Some((deferral.offset.0, self.transfers.defer(deferral)?));
-        let deferred: Vec<_> = deferrals.into_iter().filter_map(defer).collect();
-        note_leaving(deferred, rules, log);
-    }
-
     /// The site has stepped down, so its transfers wait. The site that takes over learns of them from the notes.
     pub(crate) fn note_transfers(&self, rules: &Rules, log: &mut Log<'_>) {
         // An uncommitted entry may have the notes already, and its commit causes another turn.
@@ -39,7 +36,12 @@ impl Retirement {
     }
 }
 
-fn note_leaving(messages: impl IntoIterator<Item = (u64, Reason)>, rules: &Rules, log: &mut Log<'_>) {
+/// Proposes notes for the messages that have no committed one. Returns the entry that holds the last, if any.
+pub(super) fn note_leaving(
+    messages: impl IntoIterator<Item = (u64, Reason)>,
+    rules: &Rules,
+    log: &mut Log<'_>,
+) -> Option<Index> {
     let mut leaving = BTreeMap::<u8, RangeSet>::new();
     let state = log.queue_state();
     for (offset, reason) in messages.into_iter().filter(|_| rules.supports(Capability::Notes)) {
@@ -51,7 +53,9 @@ fn note_leaving(messages: impl IntoIterator<Item = (u64, Reason)>, rules: &Rules
             leaving.entry(code as u8).or_default().insert_one(offset);
         }
     }
+    let mut entry = None;
     for (reason, offsets) in leaving {
-        log.propose(Proposal::Note(Note::Leaving { reason, offsets }));
+        entry = Some(log.propose(Proposal::Note(Note::Leaving { reason, offsets })));
     }
+    entry
 }

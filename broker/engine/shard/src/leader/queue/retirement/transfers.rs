@@ -1,10 +1,12 @@
 //! The messages for the node's mover: dead letters, delayed messages that are due, and messages whose publishers have
-//! requested a notification. Consumers no longer get them. Each stays in the log until the mover reports that all
-//! targets have confirmed it, and is then settled. A new leader restarts the unfinished transfers in its log, and
-//! targets recognize a repeated one by its origin.
+//! requested a notification. Consumers no longer get them. The mover gets each after its note is committed (`notes`).
+//! It stays in the log until the mover reports that all targets have confirmed it, and is then settled. A new leader
+//! restarts the unfinished transfers in its log, and targets recognize a repeated one by its origin.
 //!
 //! A transfer that the mover defers frees its place in the window and waits in `backlogs`. A message that is only
 //! reported as waiting stays available to consumers.
+
+use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
@@ -12,9 +14,10 @@ use warren_message::Message;
 use warren_queue::{Capability, Reason};
 use warren_ranges::RangeSet;
 use warren_replication::queue_state::QueueState;
-use warren_types::{Moment, Offset, QueueId};
+use warren_types::{Index, Moment, Offset, QueueId, mutate};
 
 use super::backlogs::Backlogs;
+use super::notes::note_leaving;
 use super::order::{DeathOrder, Waiting, is_ordered};
 use crate::bodies::Destination;
 use crate::budget::Budget;
@@ -28,7 +31,7 @@ use crate::step::{Deferral, Transfer};
 const PACE: u64 = 10_000;
 const BURST: u64 = 16;
 
-/// A message that the mover has.
+/// A message that the mover has, or gets as soon as its note is committed.
 #[derive(Debug, Serialize, Deserialize)]
 struct Moving {
     reason: Reason,
@@ -52,8 +55,8 @@ pub(in crate::leader::queue) struct TransferQueue {
     moving: FxHashMap<u64, Moving>,
     moving_bytes: usize,
     backlogs: Backlogs,
-    /// To be handed to the mover at the end of this turn.
-    out: Vec<Transfer>,
+    /// The batches that the mover gets next, each with the entry that must be committed first.
+    out: VecDeque<(Index, Vec<Transfer>)>,
     /// Whether the mover has been given anything in this epoch.
     begun: bool,
 }
@@ -99,8 +102,8 @@ impl TransferQueue {
         self.backlogs.arrived(offset).then_some(reason)
     }
 
-    /// The mover could not complete a transfer. Returns the transfer's reason if it will be retried.
-    pub(super) fn defer(&mut self, deferral: Deferral) -> Option<Reason> {
+    /// The mover could not complete a transfer.
+    pub(crate) fn defer(&mut self, deferral: Deferral) {
         let offset = deferral.offset.0;
         // A retired message is no longer reported as waiting.
         let reason = self.take_back(offset).filter(|moving| moving.then.is_none()).map(|moving| moving.reason);
@@ -108,7 +111,6 @@ impl TransferQueue {
             Some(reason) => self.backlogs.defer(deferral, reason),
             None => self.backlogs.forget(offset),
         }
-        reason
     }
 
     /// Frees the message's place in the window.
@@ -141,6 +143,13 @@ impl TransferQueue {
     /// The number of messages that wait for a target queue or a route.
     pub(crate) fn deferred(&self) -> u64 {
         self.backlogs.len()
+    }
+
+    /// The number of messages that are deferred or in transit.
+    pub(crate) fn unfinished(&self) -> u64 {
+        let in_transit = self.waiting.values().map(RangeSet::len).sum::<u64>() + self.moving.len() as u64;
+        // A message that is being retried is both.
+        self.deferred() + in_transit.saturating_sub(self.backlogs.attempted().count() as u64)
     }
 
     /// The message's settle is committed, so there is room for another.
@@ -195,7 +204,14 @@ impl TransferQueue {
         self.moving.len() < settings.transfer_messages && self.moving_bytes < settings.transfer_bytes
     }
 
-    fn hand_out(&mut self, offset: u64, reason: Reason, message: Message, queue_state: &QueueState, has_origins: bool) {
+    fn start_moving(
+        &mut self,
+        offset: u64,
+        reason: Reason,
+        message: Message,
+        queue_state: &QueueState,
+        has_origins: bool,
+    ) -> Transfer {
         if let Some(waiting) = self.waiting.get_mut(&reason) {
             waiting.remove_one(offset);
             if is_timed(reason) {
@@ -207,28 +223,35 @@ impl TransferQueue {
         let resumption = self.backlogs.resumption(offset);
         let offset = Offset(offset);
         let floor = queue_state.live().first().filter(|_| has_origins).map(|first| Offset(first).min(offset));
-        self.out.push(Transfer { offset, reason, count: queue_state.count(offset), message, floor, resumption });
+        Transfer { offset, reason, count: queue_state.count(offset), message, floor, resumption }
     }
 
-    /// Hands out messages whose bodies are in memory.
-    pub(crate) fn fill(&mut self, shared: &mut Shared, budget: &mut Budget, log: &Log<'_>, settings: &Settings) {
+    /// Fills the window with messages whose bodies are in memory, and notes that they are leaving.
+    pub(crate) fn fill(&mut self, shared: &mut Shared, budget: &mut Budget, log: &mut Log<'_>, settings: &Settings) {
         let is_paced = self.has_only_few_due(settings);
-        let before = self.out.len();
         let now = log.clock.now;
         let earliest = Moment(self.paced_until.0.saturating_sub(BURST * PACE));
         self.resume_at = (is_paced && now < earliest).then_some(earliest);
         if self.resume_at.is_some() {
             return;
         }
+        let mut batch = Vec::new();
         while self.has_room(settings)
             && let Some((offset, reason)) = self.first()
             && let Some(message) = shared.bodies.take(offset, Destination::Mover, budget)
         {
-            self.hand_out(offset, reason, message, log.queue_state(), shared.rules.supports(Capability::Envelopes));
+            let has_origins = shared.rules.supports(Capability::Envelopes);
+            batch.push(self.start_moving(offset, reason, message, log.queue_state(), has_origins));
         }
-        if is_paced && self.out.len() > before {
+        if batch.is_empty() {
+            return;
+        }
+        if is_paced {
             self.paced_until = self.paced_until.max(now).plus_micros(PACE);
         }
+        let entry = note_leaving(batch.iter().map(|it| (it.offset.0, it.reason)), &shared.rules, log);
+        mutate!(MoveBeforeNote: let entry = None);
+        self.out.push_back((entry.unwrap_or_default(), batch));
     }
 
     /// Whether the waiting messages have all come due, and fill less than half of the window.
@@ -254,10 +277,14 @@ impl TransferQueue {
         died.into_iter().chain(of_reasons).collect()
     }
 
-    /// The messages to hand to the mover in this turn.
-    pub(crate) fn take(&mut self) -> Vec<Transfer> {
-        self.begun |= !self.out.is_empty();
-        std::mem::take(&mut self.out)
+    /// The messages to hand to the mover, now that the log is `committed` up to this entry.
+    pub(crate) fn take(&mut self, committed: Index) -> Vec<Transfer> {
+        let mut transfers = Vec::new();
+        while let Some((_, mut batch)) = self.out.pop_front_if(|(entry, _)| *entry <= committed) {
+            transfers.append(&mut batch);
+        }
+        self.begun |= !transfers.is_empty();
+        transfers
     }
 
     /// The targets whose backlog was cleared in this turn.

@@ -8,7 +8,7 @@
 //!    removes duplicates.
 //! 4. Deliveries resume as soon as every process that the log lists as a recipient has claimed. If the failed node was
 //!    one, the messages that it may hold wait for its lease to expire (§6.7, `fence`).
-//! 5. Before it delivers them, the leader restores retry delays, moves to the back of the queue and deferred dead
+//! 5. Before it delivers them, the leader restores retry delays, moves to the back of the queue and pending dead
 //!    letters from notes in the log (§6.10, `restore`).
 
 mod fence;
