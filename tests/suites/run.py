@@ -257,6 +257,9 @@ def main(arguments: list[str]) -> int:
     except (UsageError, subprocess.CalledProcessError) as error:
         print(error, file=sys.stderr)
         return 2
+    except KeyboardInterrupt:
+        print("interrupted; the running jobs are stopping", file=sys.stderr)
+        return 128 + signal.SIGINT
 
 
 if __name__ == "__main__":

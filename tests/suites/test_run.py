@@ -157,6 +157,20 @@ class Selection(unittest.TestCase):
         self.assertEqual(self.outcome("bad", "good"), (False, []))
         self.assertIn("== FAILED: bad, good (not run)", sys.stdout.getvalue())
 
+    def test_ctrl_c_fails_the_run_without_a_traceback(self):
+        program = """
+from tests.suites import run, table
+table.SUITES["slow"] = table.Suite("slow", "", "", [f"kill -INT {run.os.getpid()}; while sleep 0.1; do :; done"], after=())
+table.SUITES["fast"] = table.Suite("fast", "", "", ["true"], after=())
+table.ALL_TESTS += [table.SUITES["slow"], table.SUITES["fast"]]
+# A job in the background inherits an ignored SIGINT.
+run.signal.signal(run.signal.SIGINT, run.signal.default_int_handler)
+raise SystemExit(run.main(["slow", "fast"]))
+"""
+        ended = subprocess.run([sys.executable, "-c", program], cwd=scheduler.ROOT, env={"PATH": os.defpath, "WARREN": "binary"},
+                               stderr=subprocess.PIPE, text=True, check=False)
+        self.assertEqual((ended.returncode, ended.stderr), (130, "interrupted; the running jobs are stopping\n"))
+
     def test_only_1_selects_a_dry_run(self):
         def is_dry_run(value: str) -> bool:
             with mock.patch.dict(os.environ, WARREN="binary", DRY_RUN=value):
