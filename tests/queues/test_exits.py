@@ -6,7 +6,7 @@ import pika
 from tests.queues.shared_cluster import SharedClusterTest
 from tests.queues.test_queues import dead_letters_to
 from tests.support import amqp
-from tests.support.cluster import PERSISTENT, TIMEOUT, eventually
+from tests.support.cluster import PERSISTENT, eventually
 
 DEDUPLICATING = {"x-message-deduplication": True, "x-cache-ttl": 3_600_000}
 KEYED = pika.BasicProperties(delivery_mode=2, headers={"x-deduplication-header": "key"})
@@ -62,35 +62,6 @@ class Exits(SharedClusterTest):
         worker.basic_publish("", "results", b"result", PERSISTENT)
         self.assertRaises(pika.exceptions.ChannelClosedByBroker, worker.tx_commit)
         self.assertEqual(amqp.get(self.channel, "jobs")[2], b"job")
-
-    def test_a_deletion_waits_for_the_dead_letters_in_transit(self):
-        # The mover's window holds 1,024 messages.
-        count = 3_000
-        deletions = {
-            "plain": lambda channel, queue: channel.queue_delete(queue),
-            "if-empty": lambda channel, queue: channel.queue_delete(queue, if_empty=True),
-            "if-unused": lambda channel, queue: (channel.cancel(), channel.queue_delete(queue, if_unused=True)),
-            "auto-delete": lambda channel, _: channel.cancel(),
-            "exclusive": lambda channel, _: channel.connection.close(),
-        }
-        for number, (queue, delete) in enumerate(deletions.items()):
-            with self.subTest(queue):
-                self.declare(f"{queue}.dead")
-                channel = self.open(number % 3).connection.channel()
-                channel.queue_declare(queue, durable=queue != "exclusive", exclusive=queue == "exclusive",
-                                      auto_delete=queue == "auto-delete", arguments=dead_letters_to(f"{queue}.dead"))
-                for _ in range(count):
-                    channel.basic_publish("", queue, b"")
-                deliveries = channel.consume(queue, inactivity_timeout=TIMEOUT)
-                self.assertTrue(all(next(deliveries)[0] for _ in range(count)))
-                channel.basic_nack(0, multiple=True, requeue=False)
-                delete(channel, queue)
-                is_deleted = lambda node=self.cluster.nodes[number % 3], queue=queue: queue not in [it["name"] for it in node.get("/api/queues")]
-                if queue == "auto-delete":
-                    # A cancel waits for the deletion for a limited time only.
-                    eventually("deleted", is_deleted)
-                self.assertEqual(amqp.ready(self.channel, f"{queue}.dead"), count)
-                self.assertTrue(is_deleted())
 
     def test_a_purge_is_counted_but_is_no_discard(self):
         self.declare("purged", {"x-max-length": 2})

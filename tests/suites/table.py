@@ -110,7 +110,7 @@ FURTHER_TESTS = [
     Suite("queues", "Queues, streams, limits, TLS and tenants over AMQP 0-9-1 (MESSAGES=20000)", "python", [
         pytest("queues/test_amqp.py"),
         pytest("queues/test_recent_features.py", "resources/test_guards.py", "resources/test_hostile.py",
-               "queues/test_queues.py", "queues/test_exits.py", "queues/test_resending.py",
+               "queues/test_queues.py", "queues/test_exits.py", "queues/test_deleted_sources.py", "queues/test_resending.py",
                "security/test_tls.py", "remote/test_standby.py", "security/test_tenants.py"),
         python(f"queues/streams.py {MESSAGES}"),
         pytest("queues/test_partitions.py"),
