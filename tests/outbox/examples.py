@@ -52,7 +52,9 @@ class Examples(unittest.TestCase):
                 placed = [subprocess.run([*command, "place", it, "ada"], check=False, capture_output=True, **options) for it in ids + ids[:1]]
                 self.assertEqual([it.returncode == 0 for it in placed], [True, True, True, False], placed)
                 eventually("three messages", lambda: node.queue("orders")["ready"] >= 3)
-                node.publish("", "orders", [b'{"id": "a duplicate"}'], pika.BasicProperties(message_id=ids[0]), confirm=True)
+                # Outside the group, it could overtake the original in a consumer that handles deliveries concurrently.
+                duplicate = pika.BasicProperties(message_id=ids[0], headers={"x-group-id": "ada"})
+                node.publish("", "orders", [b'{"id": "a duplicate"}'], duplicate, confirm=True)
                 with running([*command, "pack"], **options):
                     eventually("an empty queue", lambda: (queue := node.queue("orders"))["ready"] + queue["unacked"] == 0)
                 self.assertEqual(sql("select id from packed order by n; truncate packed"), ids)
