@@ -56,6 +56,7 @@ struct Observation {
     now: Instant,
     me: NodeId,
     voters: BTreeSet<NodeId>,
+    /// The nodes that gossip reports as alive, without those that are [cut off](Core::is_cut_off).
     live: BTreeSet<NodeId>,
     /// Whether a majority of the voters is running, registered or not.
     has_quorum: bool,
@@ -232,7 +233,8 @@ pub(crate) async fn run(core: Arc<Core>, led: bool) {
     let mut timer = ElectionTimer::new(Instant::now(), &core.config.timing, led);
     loop {
         let has_quorum = core.sees_majority();
-        let live_nodes = live.borrow_and_update().iter().map(|process| process.node).collect();
+        let mut live_nodes: BTreeSet<NodeId> = live.borrow_and_update().iter().map(|process| process.node).collect();
+        live_nodes.retain(|node| !core.is_cut_off(*node));
         let write_time = core.own_report().write_time();
         let (vote, observed) = {
             let metrics = metrics.borrow_and_update();

@@ -128,8 +128,16 @@ impl Core {
         let has_crashed = timeout_at(lease_end, changes.wait_for(|()| self.liveness.has_crashed(leader))).await.is_ok();
         // A leader that has lost only its gossip may still be quiet, and then sends less often than the Raft lease needs.
         let silence_if_lost = timing.raft_lease.max(heartbeats::MAX_SILENCE);
-        let max_silence = if self.liveness.live_process(leader).is_some() { silence } else { silence_if_lost };
+        let is_lost = self.liveness.live_process(leader).is_none() || self.is_cut_off(leader);
+        let max_silence = if is_lost { silence_if_lost } else { silence };
         has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
+    }
+
+    /// Whether a node is cut off or down, although gossip may still hear of it. The voters do not wait for such a leader:
+    /// it may lose too many packets to give way, and yet too few to stay silent for the whole timeout.
+    pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
+        let latest = self.health.latest();
+        latest.assessment.impaired.iter().any(|(process, impairment)| process.node == node && !impairment.is_serving())
     }
 
     /// The voter that should lead the catalog instead of this node.
