@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rand::Rng;
 use warren_amqp::{FieldTable, Method, Properties, PropertiesBuilder, ShortStr, Value, basic, confirm, queue, tx};
 use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Connection as _, Content, Event};
+use warren_load::Stamp;
 
 use super::flow::{Client, OPTIONS};
 use crate::chaos::ledger::{Delivery, Message};
@@ -18,6 +19,8 @@ const DIRECT: ShortStr = ShortStr::from_static("amq.direct");
 const MAX_DELAY_MS: u64 = 2000;
 /// The time that a slow consumer takes for a message.
 const SLOW_PROCESSING: Duration = Duration::from_millis(50);
+/// The number of messages by which a lagging consumer stays behind. They exceed the local bytes of an offloaded queue.
+const MIN_LAG: u64 = 100;
 /// The mean number of messages between the disconnections of a slow consumer.
 const MESSAGES_PER_CONNECTION: u32 = 20;
 
@@ -220,6 +223,9 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
                 return Err(connection.socket().failed("disconnected on purpose"));
             }
         }
+        if mode == Mode::Lagging {
+            await_lag(&client, &body).await;
+        }
         if mode == Mode::Reject || mode == Mode::Unreliable && client.random.random_ratio(1, 3) {
             connection.out.arguments(CHANNEL, &basic::Reject { delivery_tag, requeue: false });
             continue;
@@ -231,6 +237,15 @@ pub(super) async fn consume(mut client: Client, mode: Mode) -> Result<(), Client
         };
         client.deliver(&body, delivery);
         connection.out.ack(CHANNEL, delivery_tag, false);
+    }
+}
+
+/// Waits until [`MIN_LAG`] messages follow this one, or the faults have ended. On a busy machine, even a slow consumer would
+/// keep up with the publisher.
+async fn await_lag(client: &Client, body: &[u8]) {
+    let Some(stamp) = Stamp::read(body) else { return };
+    while !client.running.is_draining() && client.ledger().published().saturating_sub(stamp.sequence) <= MIN_LAG {
+        tokio::time::sleep(SLOW_PROCESSING).await;
     }
 }
 
