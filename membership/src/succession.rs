@@ -133,7 +133,7 @@ impl Core {
         has_crashed || self.leader() != Some(leader) || self.liveness.last_leader_contact().elapsed() >= max_silence
     }
 
-    /// Whether a node is cut off or down, although gossip may still hear of it. The voters do not wait for such a leader:
+    /// Whether a node is cut off or down, even if gossip reports it as alive. The voters treat such a leader as lost:
     /// it may lose too many packets to give way, and yet too few to stay silent for the whole timeout.
     pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
         let latest = self.health.latest();
