@@ -12,13 +12,13 @@
 //! The timing does not affect safety: Raft alone decides which node is elected. But a new disk must not campaign before
 //! it has caught up with its [admission](crate::raft::admission).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_catalog::health::Path;
-use warren_types::NodeId;
+use warren_catalog::health::{Path, Report};
+use warren_types::{NodeId, Process};
 
 use crate::config::{TICK, Timing};
 use crate::core::Core;
@@ -42,6 +42,10 @@ const SHORT_LOG_DELAY: Duration = Duration::from_secs(6);
 const IMPAIRED_DELAY: Duration = Duration::from_secs(1);
 /// The same for a node whose large packets reach no majority. It could win, since votes are small, but not send its log.
 const LARGE_PACKETS_DELAY: Duration = Duration::from_secs(20);
+/// The same for a node that reaches no majority while most voters reach one without it. On slow machines they may need
+/// several elections, which each victory of this node would restart. The delay is finite because they may be unable to
+/// elect a leader for another reason, such as a new disk.
+const DISPENSABLE_DELAY: Duration = Duration::from_secs(120);
 /// The longest interval between two polls while an election may be needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -205,15 +209,31 @@ impl ElectionTimer {
 
 /// How long this node leaves an election to nodes that would be better leaders.
 fn head_start_of_others(core: &Core, voters: &BTreeSet<NodeId>) -> Duration {
+    let latest = core.health.latest();
     let own = core.own_report();
+    let reaches_majority = own.reaches_majority(core.node(), voters);
     let loses_large_packets = own.paths.values().any(|path| *path == Path::DropsLargePackets);
-    if loses_large_packets && !own.reaches_majority(core.node(), voters) {
+    if !reaches_majority && is_dispensable(core.node(), voters, &latest.reports) {
+        DISPENSABLE_DELAY
+    } else if !reaches_majority && loses_large_packets {
         LARGE_PACKETS_DELAY
-    } else if core.health.latest().assessment.impaired.contains_key(&core.process()) {
+    } else if latest.assessment.impaired.contains_key(&core.process()) {
         IMPAIRED_DELAY
     } else {
         Duration::ZERO
     }
+}
+
+/// Whether most voters report that they reach a majority without this node.
+fn is_dispensable(me: NodeId, voters: &BTreeSet<NodeId>, reports: &BTreeMap<Process, Report>) -> bool {
+    let is_independent = |voter: &&NodeId| {
+        let Some((_, report)) = reports.iter().find(|(process, _)| process.node == **voter) else { return false };
+        let mut report = report.clone();
+        report.paths.remove(&me);
+        report.reaches_majority(**voter, voters)
+    };
+    let independent = voters.iter().filter(|voter| **voter != me).filter(is_independent);
+    independent.count() * 2 > voters.len()
 }
 
 /// Whether this node may campaign, and a majority supports an election.

@@ -1,5 +1,7 @@
 //! Tests of one node's election timer in a simulated cluster, and of whole elections under Raft's voting rules.
 
+use warren_types::{Boot, Incarnation};
+
 use super::*;
 
 const ME: NodeId = NodeId(2);
@@ -270,4 +272,26 @@ fn the_node_with_the_longest_log_is_eventually_elected() {
         slowest = slowest.max((took, format!("{votes:?}, {logs:?}, {alone:?}")));
     }
     assert!(slowest.0 < 7_000, "{slowest:?}");
+}
+
+/// Whether `ME` is dispensable among three voters, if these nodes report working paths to these peers.
+fn is_dispensable_with(reached: &[(NodeId, &[NodeId])]) -> bool {
+    let report = |(node, peers): &(NodeId, &[NodeId])| {
+        let process = Process { node: *node, incarnation: Incarnation(1), boot: Boot(1) };
+        let paths = peers.iter().map(|peer| (*peer, Path::RoundTrip(Duration::ZERO))).collect();
+        (process, Report { paths, ..Report::default() })
+    };
+    is_dispensable(ME, &[LEADER, ME, OTHER].into(), &reached.iter().map(report).collect())
+}
+
+#[test]
+fn a_node_is_dispensable_only_if_the_others_have_a_majority_without_it() {
+    assert!(is_dispensable_with(&[(LEADER, &[OTHER]), (OTHER, &[LEADER])]));
+    // The others reach only this node, which may have the longest log.
+    assert!(!is_dispensable_with(&[(LEADER, &[ME]), (OTHER, &[ME])]));
+    // One voter is down, and the other's report is outdated.
+    assert!(!is_dispensable_with(&[(ME, &[LEADER, OTHER]), (OTHER, &[LEADER, ME])]));
+    // A learner has no vote.
+    let learner = NodeId(4);
+    assert!(!is_dispensable_with(&[(LEADER, &[OTHER, learner]), (learner, &[LEADER, OTHER])]));
 }
