@@ -163,6 +163,27 @@ class Removals(unittest.TestCase):
         self.finish(terminal, "n\n", status=1)
         self.assertTrue(self.exists("/api/queues/%2F/filling"))
 
+    def test_deferred_dead_letters_count_for_a_deletion_but_not_for_a_purge(self):
+        self.node.put("/api/vhosts/deferring", {})
+        for name, arguments in {
+            "target": {"x-max-length": 0, "x-overflow": "reject-publish"},
+            "source": {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "target"},
+        }.items():
+            self.node.put(f"/api/queues/deferring/{name}", {"durable": True, "arguments": arguments})
+        message = {"routing_key": "source", "properties": {}, "payload": "a", "payload_encoding": "string"}
+        self.node.put("/api/exchanges/deferring/amq.default/publish", message, "POST")
+        eventually("deferred", lambda: self.node.get("/api/queues/deferring/source")["messages_deferred"] == 1)
+        for command, count in [
+            ("queues purge source --vhost deferring", "0 messages"),
+            ("queues delete source --vhost deferring", "1 message"),
+            ("vhost delete deferring", "1 message"),
+        ]:
+            with self.subTest(command):
+                terminal, question = self.ask(*command.split())
+                self.assertIn(f"queue 'source' in vhost 'deferring' ({count})", question)
+                self.finish(terminal, "n\n", status=1)
+        self.assertIn("(1 message)", self.finish(self.ask("queues", "delete", "source", "--vhost", "deferring")[0]))
+
     def test_a_policy_file_removes_only_confirmed_policies(self):
         self.node.apply("policy = []")
         file = self.policy_file("orders")

@@ -8,7 +8,7 @@ import subprocess
 
 from tests.ctl.fixtures import NodeTest
 from tests.ctl.members import QUORUM, Member, Members, together
-from tests.support.cluster import WARREN, eventually
+from tests.support.cluster import WARREN, eventually, response_to
 
 
 class Joining(Members):
@@ -31,6 +31,18 @@ class Joining(Members):
         self.assertEqual(first.receive("only"), b"copy")
         first.run("stop_app", "reset", "start_app")
         self.assertEqual((first.members(), second.members()), ({first.name}, {second.name}))
+
+    def test_a_deferred_dead_letter_of_a_transient_queue_prevents_joining(self):
+        first, second = self.start("first", "second")
+        with second.connect() as connection:
+            channel = connection.channel()
+            channel.queue_declare("target", durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})
+            expiring = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "target"}
+            channel.queue_declare("source", durable=False, arguments=expiring)
+            channel.basic_publish("", "source", b"expired")
+        source = f"http://127.0.0.1:{second.port('http')}/api/queues/%2F/source"
+        eventually("deferred", lambda: json.loads(response_to(source)[1])["messages_deferred"] == 1)
+        self.assertIn("queue 'source'", second.ctl("join_cluster", first.name, status=69))
 
     def test_a_weak_cookie_is_refused_with_the_fix(self):
         node = Member(self, "weak", self.host, "secret-cookie").spawn().wait()

@@ -177,6 +177,32 @@ test('a blocked group is diagnosed, and continues when its first message is move
   assert.deepEqual(await payloads('aside'), ['held']);
 });
 
+test('the dialogs for deletions count deferred dead letters', async (t) => {
+  await declare('refusing', { 'x-max-length': 0, 'x-overflow': 'reject-publish' });
+  await declare('deferring', {
+    'x-message-ttl': 0,
+    'x-dead-letter-exchange': '',
+    'x-dead-letter-routing-key': 'refusing',
+  });
+  t.after(() => Promise.all(['deferring', 'refusing'].map((queue) => cluster.api('DELETE', `queues/%2F/${queue}`))));
+  await publish('deferring', 'expired');
+  await until('it is deferred', async () => (await cluster.api('GET', 'queues/%2F/deferring')).messages_deferred === 1);
+  const countIn = async (action) => {
+    await button(action).click();
+    const text = await dialog().locator('b').first().innerText();
+    await page.keyboard.press('Escape');
+    return Number(text.match(/([\d,]+) messages?$/)[1].replaceAll(',', ''));
+  };
+  await view(page, base(), 'queue/%2F/deferring');
+  assert.deepEqual([await countIn('Purge…'), await countIn('Delete…')], [0, 1]);
+  await view(page, base(), 'queues');
+  await page.getByRole('row').filter({ hasText: 'deferring' }).getByRole('checkbox').check();
+  assert.deepEqual([await countIn('Purge…'), await countIn('Delete…')], [0, 1]);
+  await page.getByRole('row').filter({ hasText: 'deferring' }).getByRole('checkbox').uncheck();
+  await view(page, base(), 'vhost/%2F');
+  assert.equal(await countIn('Delete…'), (await cluster.api('GET', 'vhosts/%2F')).messages + 1);
+});
+
 test('every cause of a backlog has a label', async () => {
   const model = await readFile(new URL('../../client/http/src/model/backlogs.rs', import.meta.url), 'utf8');
   const variants = [...model.matchAll(/Self::(\w+) => "/g)].map(([, name]) => name).filter((name) => name !== 'Other');

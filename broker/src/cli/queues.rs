@@ -225,6 +225,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode, CliError> {
             let removal = consent.review(|| {
                 let mut row: Value = client.get(&queue.path(), &[])?;
                 row["unacked"] = 0.into();
+                row["messages_deferred"] = 0.into();
                 Ok(vec![Item::queue("the ready messages of queue", &row)])
             })?;
             client.delete::<()>(&format!("{}/contents", queue.path()), &[])?;

@@ -211,8 +211,10 @@ pub(super) fn field<'a>(row: &'a Value, name: &str) -> &'a str {
     row[name].as_str().unwrap_or_default()
 }
 
-/// The messages in a queue's row, unless its leader has not reported them.
+/// The messages that would be deleted with the queue of this row, unless its leader has not reported them.
 pub(super) fn message_count(row: &Value) -> Option<u64> {
     let is_known = !["down", "unknown"].contains(&field(row, "state"));
-    is_known.then_some(row["ready"].as_u64()? + row["unacked"].as_u64()?)
+    // Not every release reports them.
+    let deferred = row["messages_deferred"].as_u64().unwrap_or_default();
+    is_known.then_some(row["ready"].as_u64()? + row["unacked"].as_u64()? + deferred)
 }

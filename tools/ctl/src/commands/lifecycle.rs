@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use warren_http_client::model::{NodeStatus, Operated, Operation, QueueRow, control_paths, resolve_node};
+use warren_http_client::model::{NodeStatus, Operated, Operation, control_paths, resolve_node};
 
 use crate::command::{Command, Needs, command};
 use crate::context::{Context, warn};
@@ -309,8 +309,16 @@ fn join_cluster(context: &Context) -> Result {
 
 /// The node checks its store after it has stopped, but the stop itself would discard transient messages.
 fn require_no_messages(context: &Context) -> Result {
-    let queues: Vec<QueueRow> = context.node.get("/api/queues")?;
-    match queues.iter().find(|queue| queue.ready + queue.unacked > 0) {
+    #[derive(serde::Deserialize)]
+    struct Counts {
+        name: String,
+        vhost: String,
+        messages: u64,
+        #[serde(default)]
+        messages_deferred: u64,
+    }
+    let queues: Vec<Counts> = context.node.get("/api/queues")?;
+    match queues.iter().find(|queue| queue.messages + queue.messages_deferred > 0) {
         Some(queue) => Err(Error::Unavailable(format!(
             "joining would delete this node's messages, such as those in queue '{}' in vhost '{}'. Consume or move them \
              first, or delete them with `rabbitmqctl stop_app` and `rabbitmqctl reset`",

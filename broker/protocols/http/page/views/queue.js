@@ -18,7 +18,7 @@ import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
 import { verify } from '../lib/verify.js';
 import { may, readOnly } from '../lib/who.js';
-import { stateName, stateOf } from './queues.js';
+import { stateName, stateOf, storedMessages } from './queues.js';
 
 /** @param {string} vhost @param {string} name */
 export default function queue(vhost, name) {
@@ -178,7 +178,7 @@ const groupSection = (title, rows) =>
 
 /** @param {string} where @param {string} vhost @param {any} one */
 function actions(where, vhost, one) {
-  const { name, messages_ready: ready, messages_unacknowledged: unacked } = one;
+  const { name, messages_ready: ready } = one;
   const purge = () =>
     dialog.destroy({
       title: `Purge queue ${name}?`,
@@ -199,7 +199,7 @@ function actions(where, vhost, one) {
       consequences: h(
         'p',
         null,
-        h('b', null, count(ready + unacked, 'message')),
+        h('b', null, count(storedMessages(one), 'message')),
         ' will be permanently deleted, along with the queue and its bindings.',
         one.consumers > 0 && ` ${count(one.consumers, 'consumer')} will be canceled.`,
       ),

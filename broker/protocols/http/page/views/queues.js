@@ -169,6 +169,7 @@ export const FIELDS = [
   'messages',
   'messages_ready',
   'messages_unacknowledged',
+  'messages_deferred',
   'message_bytes',
   'message_stats.publish_details',
   'message_stats.deliver_get_details',
@@ -180,12 +181,12 @@ const ORDER = { sort: 'name' };
 /** @param {any} queue */
 const where = (queue) => path`queues/${queue.vhost}/${queue.name}`;
 
+/** The number of messages that are deleted with a queue or a virtual host. @param {any} row @returns {number} */
+export const storedMessages = (row) => row.messages + row.messages_deferred;
+
 /** Purges or deletes queues in sequence and stops at the first error. @param {any[]} rows @param {boolean} isDelete */
 function many(rows, isDelete) {
-  const messages = rows.reduce(
-    (sum, row) => sum + row.messages_ready + (isDelete ? row.messages_unacknowledged : 0),
-    0,
-  );
+  const messages = rows.reduce((sum, row) => sum + (isDelete ? storedMessages(row) : row.messages_ready), 0);
   const what = count(rows.length, 'queue');
   dialog.destroy({
     title: isDelete ? `Delete ${what}?` : `Purge ${what}?`,

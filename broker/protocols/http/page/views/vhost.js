@@ -8,6 +8,7 @@ import { facts } from '../lib/list.js';
 import { limit, limitRows, permissions, RATE_LIMITS } from '../lib/permissions.js';
 import { to } from '../lib/place.js';
 import { choose, may, who } from '../lib/who.js';
+import { storedMessages } from './queues.js';
 import { edit } from './vhosts.js';
 
 /** @type {[string, string][]} */
@@ -44,7 +45,7 @@ export default function vhost(name) {
           consequences: h(
             'p',
             null,
-            h('b', null, `${count(queues, 'queue')} with ${count(one.messages, 'message')}`),
+            h('b', null, `${count(queues, 'queue')} with ${count(storedMessages(one), 'message')}`),
             ' will be permanently deleted, along with all exchanges, policies and permissions of the virtual host. Its clients will be disconnected.',
           ),
           name,

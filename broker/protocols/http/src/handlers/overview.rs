@@ -301,6 +301,7 @@ struct OfQueues {
     /// Messages published, delivered, delivered without acknowledgement, fetched, redelivered and acknowledged.
     counts: [(u64, f64); 6],
     consumers: u64,
+    deferred: u64,
 }
 
 impl OfQueues {
@@ -313,6 +314,7 @@ impl OfQueues {
             lengths: [(queue.ready, queue.growth[0]), (queue.unacked, queue.growth[1])],
             counts: [(0, 0.0), delivered, no_ack, got, redelivered, acked],
             consumers: queue.consumers.into(),
+            deferred: queue.deferred,
         }
     }
 
@@ -320,7 +322,7 @@ impl OfQueues {
         let sums = self.lengths.iter_mut().chain(&mut self.counts);
         sums.zip(other.lengths.into_iter().chain(other.counts))
             .for_each(|(sum, it)| *sum = (sum.0 + it.0, sum.1 + it.1));
-        Self { consumers: self.consumers + other.consumers, ..self }
+        Self { consumers: self.consumers + other.consumers, deferred: self.deferred + other.deferred, ..self }
     }
 
     fn message_stats(&self) -> Value {
@@ -367,6 +369,7 @@ async fn per_vhost(api: &Api, user: &User, excludes_streams: bool) -> BTreeMap<S
 pub(crate) async fn vhosts(api: &Api, user: &User, excludes_streams: bool) -> BTreeMap<String, Map<String, Value>> {
     let row = |(vhost, sum): (String, OfQueues)| {
         let mut row = lengths(sum.lengths[0], sum.lengths[1]);
+        row["messages_deferred"] = sum.deferred.into();
         row["message_stats"] = sum.message_stats();
         (vhost, if let Value::Object(row) = row { row } else { Map::new() })
     };
