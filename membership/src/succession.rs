@@ -134,9 +134,14 @@ impl Core {
     }
 
     /// Whether a node is cut off or down, even if gossip reports it as alive. The voters treat such a leader as lost:
-    /// it may lose too many packets to give way, and yet too few to stay silent for the whole timeout.
+    /// it may lose too many packets to give way, and yet too few to stay silent for the whole timeout. A leader whose
+    /// membership port works does give way, and an election would only compete with its successor's.
     pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
         let latest = self.health.latest();
+        let path = latest.reports.get(&self.process()).and_then(|own| own.paths.get(&node));
+        if path.is_some_and(|path| path.round_trip().is_some()) {
+            return false;
+        }
         latest.assessment.impaired.iter().any(|(process, impairment)| process.node == node && !impairment.is_serving())
     }
 

@@ -101,4 +101,6 @@ pub(crate) enum Action {
     AwaitQuiet,
     /// Checks for this time that all other nodes have lost these nodes, and no further one.
     ExpectLost(Vec<HostId>, u64),
+    /// Checks that the catalog has a leader in exactly this term, so that no further election has taken place.
+    ExpectTerm(u64),
 }

@@ -162,15 +162,17 @@ impl World {
         match target {
             Target::Node(host) => Vec::from_iter((host < self.machines.len()).then_some(host)),
             Target::All => (0..self.machines.len()).collect(),
-            Target::CatalogLeader => {
-                let led_term = |node: &Node| {
-                    let quorum = node.membership.quorum().filter(|it| it.leader == node.membership.process().node)?;
-                    Some((quorum.term, node.host))
-                };
-                let newest = self.machines.iter().filter_map(Machine::node).filter_map(led_term).max();
-                Vec::from_iter(newest.map(|(_, host)| host))
-            }
+            Target::CatalogLeader => Vec::from_iter(self.catalog_leader().map(|(_, host)| host)),
         }
+    }
+
+    /// The term and the machine of the newest leader.
+    fn catalog_leader(&self) -> Option<(u64, HostId)> {
+        let led_term = |node: &Node| {
+            let quorum = node.membership.quorum().filter(|it| it.leader == node.membership.process().node)?;
+            Some((quorum.term, node.host))
+        };
+        self.machines.iter().filter_map(Machine::node).filter_map(led_term).max()
     }
 
     fn act(&mut self, action: &Action) -> anyhow::Result<()> {
@@ -178,6 +180,10 @@ impl World {
             Action::AwaitProgress => return self.await_work(progress::expected_to_work(&self.machines)),
             Action::AwaitQuiet => return self.await_quiet(),
             Action::ExpectLost(ref hosts, millis) => return self.expect_lost(hosts, Duration::from_millis(millis)),
+            Action::ExpectTerm(expected) => {
+                let term = self.catalog_leader().map(|(term, _)| term);
+                ensure!(term == Some(expected), "the catalog leader's term is {term:?} instead of {expected}");
+            }
             Action::HealNetwork => self.change_paths(Target::All, |path, _, _| *path = kernel::Path::default()),
             Action::Repair => {
                 self.act(&Action::HealNetwork)?;
