@@ -189,7 +189,7 @@ test('the dialogs for deletions count deferred dead letters', async (t) => {
   await until('it is deferred', async () => (await cluster.api('GET', 'queues/%2F/deferring')).messages_deferred === 1);
   const countIn = async (action) => {
     await button(action).click();
-    const text = await dialog().locator('b').first().innerText();
+    const text = await dialog().locator('b').last().innerText();
     await page.keyboard.press('Escape');
     return Number(text.match(/([\d,]+) messages?$/)[1].replaceAll(',', ''));
   };
@@ -201,6 +201,26 @@ test('the dialogs for deletions count deferred dead letters', async (t) => {
   await page.getByRole('row').filter({ hasText: 'deferring' }).getByRole('checkbox').uncheck();
   await view(page, base(), 'vhost/%2F');
   assert.equal(await countIn('Delete…'), (await cluster.api('GET', 'vhosts/%2F')).messages + 1);
+});
+
+test('the dialogs for deletions warn of messages that they cannot count', async (t) => {
+  const delayed = { type: 'x-delayed-message', durable: true, arguments: { 'x-delayed-type': 'direct' } };
+  await Promise.all([declare('uncounted'), cluster.api('PUT', 'exchanges/%2F/later', delayed)]);
+  t.after(() => Promise.all(['queues/%2F/uncounted', 'exchanges/%2F/later'].map((it) => cluster.api('DELETE', it))));
+  await view(page, base(), 'exchange/%2F/later');
+  await button('Delete…').click();
+  assert.match(await dialog().innerText(), /All scheduled messages/);
+  await page.keyboard.press('Escape');
+  // The API's row of a queue without a leader has the count 0.
+  const row = (/** @type {URL} */ url) => url.pathname.endsWith('/queues/%2F/uncounted');
+  const down = { ...(await cluster.api('GET', 'queues/%2F/uncounted')), state: 'down' };
+  await page.route(row, (route) => route.fulfill({ json: down }));
+  t.after(() => page.unroute(row));
+  await view(page, base(), 'queue/%2F/uncounted');
+  await button('Delete…').click();
+  assert.match(await dialog().innerText(), /An unknown number of messages will be/);
+  await page.keyboard.press('Escape');
+  await view(page, base(), '');
 });
 
 test('every cause of a backlog has a label', async () => {

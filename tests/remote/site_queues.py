@@ -232,7 +232,16 @@ def drained_site(a: Cluster, b: Cluster) -> None:
     a.nodes[0].publish("", QUEUE, bodies, PERSISTENT, confirm=True)
     time.sleep(1)  # Leaves time for an incorrect transfer.
     assert backlog(a) == 500 and backlog(b) == 0, "messages moved without a consumer"
+    node = a.nodes[0]
+    node.declare("refusing", {"x-max-length": 0, "x-overflow": "reject-publish"})
+    node.declare("jobs.expiring", {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "refusing"})
+    node.publish("", "jobs.expiring", [b"deferred"], PERSISTENT, confirm=True)
+    eventually("deferred", lambda: node.get("/api/queues/%2F/jobs.expiring")["messages_deferred"] == 1)
     a.nodes[1].warren("site", "drain")
+    eventually("handed over", lambda: node.get(f"/api/queues/%2F/{QUEUE}")["messages"] == 0, 60)
+    view = node.get("/api/sites")
+    assert (view["state"], view["shared"]) == ("draining", 1), view
+    node.put("/api/queues/%2F/jobs.expiring", None, "DELETE")
     eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained", 60)
     assert backlog(b) == 500, backlog(b)
     a.nodes[1].warren("site", "undrain")

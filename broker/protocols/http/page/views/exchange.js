@@ -88,6 +88,8 @@ export default function exchange(vhost, name) {
             null,
             h('b', null, count(out.length, 'binding')),
             ' will be deleted with the exchange. Publishing to a deleted exchange closes the channel with an error.',
+            one.type === 'x-delayed-message' &&
+              h('b', null, ' All scheduled messages that have not reached their queues will be permanently deleted.'),
           ),
           name,
           verb: 'Delete exchange',

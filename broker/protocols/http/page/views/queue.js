@@ -18,7 +18,7 @@ import { to } from '../lib/place.js';
 import { replicas } from '../lib/replicas.js';
 import { verify } from '../lib/verify.js';
 import { may, readOnly } from '../lib/who.js';
-import { stateName, stateOf, storedMessages } from './queues.js';
+import { discardedMessages, stateName, stateOf } from './queues.js';
 
 /** @param {string} vhost @param {string} name */
 export default function queue(vhost, name) {
@@ -185,7 +185,7 @@ function actions(where, vhost, one) {
       consequences: h(
         'p',
         null,
-        h('b', null, count(ready, 'message')),
+        h('b', null, discardedMessages([one], false)),
         ' will be permanently deleted. Unacked messages are not affected.',
       ),
       name,
@@ -199,7 +199,7 @@ function actions(where, vhost, one) {
       consequences: h(
         'p',
         null,
-        h('b', null, count(storedMessages(one), 'message')),
+        h('b', null, discardedMessages([one], true)),
         ' will be permanently deleted, along with the queue and its bindings.',
         one.consumers > 0 && ` ${count(one.consumers, 'consumer')} will be canceled.`,
       ),

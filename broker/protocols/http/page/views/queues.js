@@ -181,12 +181,19 @@ const ORDER = { sort: 'name' };
 /** @param {any} queue */
 const where = (queue) => path`queues/${queue.vhost}/${queue.name}`;
 
-/** The number of messages that are deleted with a queue or a virtual host. @param {any} row @returns {number} */
-export const storedMessages = (row) => row.messages + row.messages_deferred;
+/**
+ * Names the messages that a deletion or a purge of these queues discards. Only a queue's leader can count them.
+ * @param {any[]} rows @param {boolean} isDelete @returns {string}
+ */
+export function discardedMessages(rows, isDelete) {
+  if (rows.some((row) => ['down', 'unknown'].includes(row.state))) return 'An unknown number of messages';
+  const counts = rows.map((row) => (isDelete ? row.messages + row.messages_deferred : row.messages_ready));
+  const total = counts.reduce((sum, messages) => sum + messages, 0);
+  return count(total, 'message');
+}
 
 /** Purges or deletes queues in sequence and stops at the first error. @param {any[]} rows @param {boolean} isDelete */
 function many(rows, isDelete) {
-  const messages = rows.reduce((sum, row) => sum + (isDelete ? storedMessages(row) : row.messages_ready), 0);
   const what = count(rows.length, 'queue');
   dialog.destroy({
     title: isDelete ? `Delete ${what}?` : `Purge ${what}?`,
@@ -194,7 +201,7 @@ function many(rows, isDelete) {
       h(
         'p',
         null,
-        h('b', null, count(messages, 'message')),
+        h('b', null, discardedMessages(rows, isDelete)),
         ' will be permanently deleted',
         isDelete
           ? `, along with ${what} and all bindings. Consumers will be canceled.`

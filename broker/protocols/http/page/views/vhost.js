@@ -8,7 +8,6 @@ import { facts } from '../lib/list.js';
 import { limit, limitRows, permissions, RATE_LIMITS } from '../lib/permissions.js';
 import { to } from '../lib/place.js';
 import { choose, may, who } from '../lib/who.js';
-import { storedMessages } from './queues.js';
 import { edit } from './vhosts.js';
 
 /** @type {[string, string][]} */
@@ -45,8 +44,10 @@ export default function vhost(name) {
           consequences: h(
             'p',
             null,
-            h('b', null, `${count(queues, 'queue')} with ${count(storedMessages(one), 'message')}`),
-            ' will be permanently deleted, along with all exchanges, policies and permissions of the virtual host. Its clients will be disconnected.',
+            h('b', null, count(queues, 'queue')),
+            ' will be permanently deleted, along with all messages, exchanges, policies and permissions of the virtual host. Its running queues hold ',
+            h('b', null, count(one.messages + one.messages_deferred, 'message')),
+            '. Its clients will be disconnected.',
           ),
           name,
           verb: 'Delete virtual host',

@@ -97,7 +97,11 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
         let link = found.and_then(|(_, queue)| catalog.policies().queue_link(queue));
         matches!(link, Some(Link::Sites(sites)) if sites.scope == Scope::Queue)
     };
-    let shared = queues.iter().filter(is_shared).map(|queue| queue.ready + queue.unacked).sum();
+    let held_by = |queue: &QueueRow| {
+        let reports = responses.values().filter_map(|queues| queues.as_ref().ok()?.get(&queue.id));
+        queue.ready + queue.unacked + reports.map(|report| report.deferred).sum::<u64>()
+    };
+    let shared = queues.iter().filter(is_shared).map(held_by).sum();
     let drains = !sites::drained(&catalog).is_empty();
     let waiting = sites.iter().flat_map(|row| &row.outbound).map(|out| out.lag).sum::<u64>() + shared;
     // A queue without a running leader reports no messages, whatever it holds.
