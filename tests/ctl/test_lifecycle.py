@@ -40,9 +40,15 @@ class Joining(Members):
             expiring = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "target"}
             channel.queue_declare("source", durable=False, arguments=expiring)
             channel.basic_publish("", "source", b"expired")
-        source = f"http://127.0.0.1:{second.port('http')}/api/queues/%2F/source"
-        eventually("deferred", lambda: json.loads(response_to(source)[1])["messages_deferred"] == 1)
+
+        def deferred():
+            _, row = response_to(f"http://127.0.0.1:{second.port('http')}/api/queues/%2F/source")
+            return json.loads(row).get("messages_deferred")
+
+        eventually("deferred", deferred)
         self.assertIn("queue 'source'", second.ctl("join_cluster", first.name, status=69))
+        # A refusal after the broker has stopped would come too late for a transient queue.
+        self.assertEqual(deferred(), 1)
 
     def test_a_weak_cookie_is_refused_with_the_fix(self):
         node = Member(self, "weak", self.host, "secret-cookie").spawn().wait()
