@@ -4,7 +4,9 @@
 //! The requests carry the user's credentials, so they use the replication port, which is encrypted if the
 //! cluster has a secret. Only nodes of earlier versions are asked at their HTTP address.
 
-use std::collections::{BTreeMap, HashMap};
+mod channels;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,19 +16,18 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
-use tonic::transport::{Channel, Endpoint};
-use tower::ServiceExt;
 use warren_catalog::Capability;
 use warren_http_client::IDLE_TIMEOUT;
 use warren_service::{Cluster, PeerError};
-use warren_trust::{Trust, dialer};
+use warren_trust::Trust;
 use warren_types::NodeId;
+
+use self::channels::Channels;
 
 /// Paths with this prefix are for the other nodes.
 pub(crate) const PREFIX: &str = "/api/local/";
@@ -42,21 +43,16 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// How many chunks of a streamed response may wait.
 const BUFFERED_CHUNKS: usize = 16;
 
-/// How much of one response another node may send ahead. Further answers have room beside it.
-const WINDOW: u32 = 1 << 20;
-
 /// The header that every response of a gRPC server has, and no other response.
 const GRPC_HEADER: &str = "grpc-status";
 
 /// The response of each node.
 pub(crate) type Responses<T> = BTreeMap<NodeId, Result<T, PeerError>>;
 
-/// The connections to the other nodes, which stay open.
+/// The ways to reach the other nodes.
 #[derive(Debug)]
 struct Connections {
-    trust: Trust,
-    /// By address.
-    channels: Mutex<HashMap<String, Channel>>,
+    channels: Channels,
     /// The client for nodes of earlier versions.
     earlier: ureq::Agent,
 }
@@ -214,7 +210,7 @@ fn failed(error: &dyn std::fmt::Display) -> PeerError {
 impl Connections {
     fn new(trust: Trust) -> Self {
         let earlier = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).proxy(None).build();
-        Self { trust, channels: Mutex::default(), earlier: earlier.new_agent() }
+        Self { channels: Channels::new(trust), earlier: earlier.new_agent() }
     }
 
     async fn request(
@@ -249,7 +245,7 @@ impl Connections {
         let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, authorization);
         let request = request.header(header::CONTENT_TYPE, "application/json");
         let request = request.body(tonic::body::Body::new(Body::from(body))).map_err(|error| failed(&error))?;
-        let response = self.channel(address)?.oneshot(request).await.map_err(|error| failed(&error))?;
+        let response = self.channels.send(address, request).await.map_err(|error| failed(&error))?;
         Ok(response.map(Body::new))
     }
 
@@ -279,22 +275,6 @@ impl Connections {
             }
         }
         Ok(())
-    }
-
-    /// A connection is made when it is first used, and again when it broke.
-    fn channel(&self, address: &str) -> Result<Channel, PeerError> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
-        }
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| failed(&error))?;
-        let channel = endpoint
-            .connect_timeout(TIMEOUT)
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(4 * WINDOW)
-            .connect_with_connector_lazy(dialer(&self.trust));
-        channels.insert(address.to_owned(), channel.clone());
-        Ok(channel)
     }
 
     async fn request_over_http(
