@@ -130,6 +130,7 @@ FURTHER_TESTS = [
         pytest("replication/diagnoses.py::Checks"),
         python("replication/forming.py"),
         python("replication/loopback.py"),
+        python("replication/api_connections.py"),
         python("migration/rabbitmq_server.py"),
         python("replication/damaged_table.py"),
         python(f"replication/failover.py {MESSAGES}"),
