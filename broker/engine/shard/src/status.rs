@@ -19,6 +19,7 @@ use crate::step::{ArchiveStatus, Lagging, QueueStatus, SiteStatus, SoleConsumer,
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Summary {
     counts: Counts,
+    live: u64,
     live_log: u64,
     log_bytes: u64,
     archive: Option<ArchiveStatus>,
@@ -55,6 +56,7 @@ impl Summary {
         let archive = local.archive_status();
         Self {
             counts: counts.unwrap_or(Counts { ready: live, ..Counts::default() }),
+            live,
             live_log: replica.map_or(0, live_log),
             log_bytes: replica.map_or(0, log_bytes),
             archive,
@@ -184,6 +186,7 @@ pub(crate) fn of(queue: QueueId, local: &mut LocalQueue, cluster: &Cluster) -> O
         state,
         ready,
         unacked,
+        live: summary.live,
         bytes,
         stored: bytes.max(summary.live_log),
         log_bytes: summary.log_bytes,

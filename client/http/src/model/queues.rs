@@ -259,6 +259,9 @@ pub struct LocalQueue {
     /// Dead letters, due messages and notifications that wait for a target queue, a route or replicas.
     #[serde(default)]
     pub deferred: u64,
+    /// All messages that are not settled, including those in transit to another queue. Earlier releases do not report it.
+    #[serde(default)]
+    pub live: u64,
     /// Message groups that have messages in the queue.
     #[serde(default)]
     pub groups: u64,

@@ -22,6 +22,8 @@ pub struct QueueStatus {
     pub ready: u64,
     /// Delivered and unacknowledged.
     pub unacked: u64,
+    /// All messages that the committed log has not settled. It also covers those that are in transit to another queue.
+    pub live: u64,
     /// Bytes of all messages. The size of a long backlog from before this process led is estimated.
     pub bytes: u64,
     /// The bytes that count against a quota: an estimate that also includes properties, and is at least `bytes`.

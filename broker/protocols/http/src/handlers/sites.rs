@@ -99,7 +99,10 @@ pub(crate) async fn list(user: User, api: Api) -> Json<SitesView> {
     };
     let held_by = |queue: &QueueRow| {
         let reports = responses.values().filter_map(|queues| queues.as_ref().ok()?.get(&queue.id));
-        queue.ready + queue.unacked + reports.map(|report| report.deferred).sum::<u64>()
+        let deferred: u64 = reports.clone().map(|report| report.deferred).sum();
+        let live: u64 = reports.map(|report| report.live).sum();
+        // Only `live` includes dead letters in transit, but nodes of earlier releases do not report it.
+        live.max(queue.ready + queue.unacked + deferred)
     };
     let shared = queues.iter().filter(is_shared).map(held_by).sum();
     let drains = !sites::drained(&catalog).is_empty();

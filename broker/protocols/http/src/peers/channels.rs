@@ -20,7 +20,7 @@ use super::TIMEOUT;
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// With [`KEEP_ALIVE`], these end a broken connection within three seconds, which is before its server gives up. The
-/// kernel of a paused node still acknowledges packets, so a long response such as a backup survives the pause.
+/// kernel of a paused node still acknowledges packets, so this end keeps waiting for a long response such as a backup.
 const TCP_TIMEOUTS: TcpTimeouts = TcpTimeouts { connect: TIMEOUT, unacknowledged: Duration::from_secs(2) };
 
 /// How much of one response another node may send ahead. Further answers have room beside it.

@@ -104,6 +104,7 @@ pub(super) fn combine_reports<'a>(mut reports: impl Iterator<Item = &'a LocalQue
         whole.growth = [0, 1].map(|nth| whole.growth[nth] + report.growth[nth]);
         whole.stats = add_stats(whole.stats, report.stats);
         whole.deferred += report.deferred;
+        whole.live += report.live;
         whole.groups += report.groups;
         whole.head_timestamp = whole.head_timestamp.into_iter().chain(report.head_timestamp).min();
         for (reason, count) in &report.removed {

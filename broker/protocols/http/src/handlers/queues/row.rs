@@ -66,6 +66,7 @@ pub(crate) fn local_row(api: &Api, catalog: &State, status: QueueStatus, disk_ro
         disk_pins,
         backlog: Backlog { disk_room: (backlog.needs_attention && !offloads).then_some(disk_room), ..backlog },
         deferred: status.deferred,
+        live: status.live,
         groups: status.groups,
         discarded: exits.taken().filter(|(exit, _)| exit.is_discard()).map(named).collect(),
         removed: exits.taken().map(named).collect(),
