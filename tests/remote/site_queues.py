@@ -13,12 +13,13 @@ import contextlib
 import os
 import pathlib
 import sys
+import threading
 import time
 import tomllib
 
 from tests.remote.sites import PERSISTENT, Publisher, Relay, kill_leader, queue_row, status, two_sites
 from tests.support import amqp
-from tests.support.cluster import CONNECTION_ERRORS, Cluster, Node, NotYet, eventually
+from tests.support.cluster import CONNECTION_ERRORS, Cluster, Node, NotYet, eventually, in_background
 
 QUEUE = "jobs.x"
 
@@ -223,6 +224,32 @@ def full_queue(a: Cluster, b: Cluster, count: int) -> None:
     print(f"shared queue with a limit of 10 at one site: {count} messages arrived there, each once")
 
 
+def fail_over_while_draining(site: Cluster, queue: str) -> None:
+    """A new leader has the dead letter in transit before it defers it again. The site is not drained meanwhile."""
+    leader = site.leader_of(queue)
+    observer = site.others(leader)[0]
+    states = set()
+    is_deferred = threading.Event()
+
+    def watch() -> None:
+        while not is_deferred.is_set():
+            states.add(observer.get("/api/sites")["state"])
+
+    def defers_again() -> bool:
+        row = observer.get(f"/api/queues/%2F/{queue}")
+        return row.get("leader") != leader.name and row.get("messages_deferred") == 1
+
+    watcher = in_background(watch)
+    try:
+        leader.kill()
+        eventually("deferred by another leader", defers_again)
+    finally:
+        is_deferred.set()
+    watcher.result()
+    assert states == {"draining"}, states
+    site.up()
+
+
 def drained_site(a: Cluster, b: Cluster) -> None:
     """A drained site hands over all its messages, even if the other site has no consumer."""
     for site in (a, b):
@@ -241,6 +268,7 @@ def drained_site(a: Cluster, b: Cluster) -> None:
     eventually("handed over", lambda: node.get(f"/api/queues/%2F/{QUEUE}")["messages"] == 0, 60)
     view = node.get("/api/sites")
     assert (view["state"], view["shared"]) == ("draining", 1), view
+    fail_over_while_draining(a, "jobs.expiring")
     node.put("/api/queues/%2F/jobs.expiring", None, "DELETE")
     eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained", 60)
     assert backlog(b) == 500, backlog(b)
