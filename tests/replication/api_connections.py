@@ -1,4 +1,4 @@
-"""After a network fault, the first request of the HTTP API that needs another node succeeds."""
+"""The HTTP API discards a connection to another node that a network fault has broken, so that the next request succeeds."""
 
 import ctypes
 import tomllib

@@ -1,7 +1,7 @@
 //! The HTTP/2 connections to the other nodes, which stay open between requests.
 //!
-//! A network fault must leave nothing behind that fails a request after the network has recovered. That could be a
-//! connection whose other end has closed it, TCP's backoff, or the error of an attempt to connect that nobody awaited.
+//! A broken connection and an abandoned attempt to connect are discarded, because they would fail a later request. A
+//! request can still fail if it starts in the seconds before this node notices that the connection is broken.
 
 use std::collections::HashMap;
 use std::time::Duration;
