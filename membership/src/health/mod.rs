@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use warren_catalog::health::{Assessment, Monitor, Path, Report, SchedulingDelay, explained_observations, lease_gap};
+use warren_catalog::health::{Assessment, Monitor, Path, Report, SchedulingDelay, explained_time, lease_gap};
 use warren_types::{NodeId, Process};
 
 use crate::clock;
@@ -30,8 +30,8 @@ use steadiness::Steadiness;
 const PERIOD: Duration = Monitor::PERIOD;
 /// A latency is gossiped again when it has changed by this much, and by an eighth.
 const NOTABLE_CHANGE: Duration = Duration::from_millis(5);
-/// A node that answers requests is reported as missing from gossip after this many observations.
-const UNHEARD_AFTER: u64 = 7;
+/// A node that answers requests is reported as missing from gossip after this much observed time.
+const UNHEARD_AFTER: Duration = Duration::from_millis(1_400);
 /// The longest scheduling delay of a peer to allow for. Its last report may follow a single long pause.
 const MAX_PEER_DELAY: Duration = Duration::from_secs(5);
 /// How long the cluster may take to find that a node is cut off, unless scheduling delays postpone that.
@@ -56,8 +56,8 @@ pub(crate) struct Observation {
     pub(crate) assessment: Assessment,
     /// The reports of the live processes, including this one.
     pub(crate) reports: BTreeMap<Process, Report>,
-    /// The nodes that answer requests but are missing from gossip, each with the number of such observations.
-    unheard: BTreeMap<NodeId, u64>,
+    /// The nodes that answer requests but are missing from gossip, each with the observed time for which it has been.
+    unheard: BTreeMap<NodeId, Duration>,
     /// The longest scheduling delay of this node.
     own_delay: Duration,
     /// The same for each other node, from its last report, and at most [`MAX_PEER_DELAY`]. Gossip may lose a node because
@@ -89,8 +89,8 @@ impl Observation {
     }
 
     pub(crate) fn unheard(&self) -> impl Iterator<Item = NodeId> {
-        let needed = |node: NodeId| UNHEARD_AFTER + explained_observations(self.delay_with(node));
-        self.unheard.iter().filter(move |(node, count)| **count >= needed(**node)).map(|(node, _)| *node)
+        let needed = |node: NodeId| UNHEARD_AFTER.saturating_add(explained_time(self.delay_with(node)));
+        self.unheard.iter().filter(move |(node, age)| **age >= needed(**node)).map(|(node, _)| *node)
     }
 
     /// The scheduling delay of both ends of an exchange with this peer.
@@ -159,9 +159,8 @@ impl Core {
 
     /// See [`crate::Membership::verdict_timeout`].
     pub(crate) fn verdict_timeout(&self) -> Duration {
-        let observations = explained_observations(self.health.latest().longest_delay());
-        let postponed_by = PERIOD * u32::try_from(observations).unwrap_or(u32::MAX);
-        VERDICT_WITHIN + postponed_by + self.delays.allowance()
+        let postponed_by = explained_time(self.health.latest().longest_delay());
+        postponed_by.saturating_add(VERDICT_WITHIN + self.delays.allowance())
     }
 
     /// See [`crate::Membership::may_serve_elsewhere`].
@@ -186,10 +185,13 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut run_queue = RunQueue::default();
     let mut scheduling_window = SchedulingWindow::default();
     let mut steadiness = Steadiness::default();
+    let mut observed_at = Instant::now();
     let mut due = clock::tick(PERIOD).deadline();
     loop {
         tokio::time::sleep_until(due).await;
         let scheduling = scheduling_window.sample(run_queue.take_wait().max(due.elapsed()));
+        let observed_time = scheduling.observed_time(observed_at.elapsed());
+        observed_at = Instant::now();
         // Set now, so that a pause during the observation makes the next one late.
         due = clock::tick(PERIOD).deadline();
         let own = measure(&core, gossip, scheduling);
@@ -204,7 +206,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         let live = core.liveness.live_list();
         let silences = gossip.silences().await;
         let roster = gossip.roster().borrow().clone();
-        let unheard = count_unheard(&own, &roster, &before);
+        let unheard = age_unheard(&own, &roster, &before, observed_time);
         let mut reports = BTreeMap::new();
         for process in live {
             let Some(seen) = roster.get(&process) else { continue };
@@ -218,7 +220,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         }
         peer_delays.retain(|node, _| *node != core.node() && core.catalog.state().node(*node).is_some());
         reports.insert(core.process(), own);
-        let assessment = monitor.observe(&reports);
+        let assessment = monitor.observe(&reports, observed_time);
         let now = Arc::new(Observation { assessment, reports, unheard, own_delay: scheduling.longest, peer_delays });
         *core.health.latest.lock() = Arc::clone(&now);
         core.review_links();
@@ -230,13 +232,18 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Counts one more observation for each node that answers requests but is missing from gossip, and forgets the others.
-fn count_unheard(own: &Report, roster: &Roster, before: &Observation) -> BTreeMap<NodeId, u64> {
+/// Adds the observed time for each node that answers requests but is missing from gossip, and forgets the others.
+fn age_unheard(
+    own: &Report,
+    roster: &Roster,
+    before: &Observation,
+    observed_time: Duration,
+) -> BTreeMap<NodeId, Duration> {
     let mut unheard = BTreeMap::new();
     for (node, path) in &own.paths {
         if path.is_answered() && roster.keys().all(|process| process.node != *node) {
-            let count = before.unheard.get(node).copied().unwrap_or(0);
-            unheard.insert(*node, count.saturating_add(1));
+            let age = before.unheard.get(node).map_or(PERIOD, |age| age.saturating_add(observed_time));
+            unheard.insert(*node, age);
         }
     }
     unheard

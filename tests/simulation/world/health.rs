@@ -70,6 +70,6 @@ impl World {
         };
         let reports = (0..self.nodes.len()).filter_map(|node| self.report(node));
         let reports: BTreeMap<_, _> = reports.filter(|(process, _)| live.contains(process)).collect();
-        self.assessment = self.monitor.observe(&reports);
+        self.assessment = self.monitor.observe(&reports, Duration::from_millis(period));
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use warren_types::NodeId;
 
 pub use monitor::{Assessment, Monitor};
-pub use scheduling::{SchedulingDelay, explained_observations};
+pub use scheduling::{SchedulingDelay, explained_time};
 pub use symptoms::{Finding, Port, Symptom};
 
 /// The highest [`Report::lease_gap`]. A node that has had no lease for this long is down, whatever the cause.

@@ -1,6 +1,7 @@
 //! Decides which symptoms persist, and which nodes they impair.
 //!
-//! Time is counted in observations, so a process that was suspended draws no conclusion from its own absence.
+//! Time is counted in observations, and the age of a symptom in [observed time](super::SchedulingDelay::observed_time), so
+//! a process that was suspended draws no conclusion from its own absence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use warren_types::{NodeId, Process};
 
 use super::symptoms::{Reports, Subject, symptoms};
-use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom, explained_observations};
+use super::{Finding, Impairment, MAX_LEASE_GAP, Report, Symptom, explained_time};
 
 /// A process is judged once it has been live for this many observations. It needs them to connect.
 const WARM_UP: u64 = 15;
@@ -25,8 +26,8 @@ const RELAPSE_WITHIN: u64 = 150;
 pub struct Monitor {
     now: u64,
     live_since: BTreeMap<Process, u64>,
-    /// The observation since which each current symptom has been present without interruption.
-    present_since: BTreeMap<Subject, u64>,
+    /// For how long each current symptom has been present without interruption. Its first observation counts as one period.
+    ages: BTreeMap<Subject, Duration>,
     trends: BTreeMap<Subject, Trend>,
     recoveries: BTreeMap<Process, Recovery>,
 }
@@ -78,14 +79,14 @@ impl Monitor {
     /// The time between two observations.
     pub const PERIOD: Duration = Duration::from_millis(200);
 
-    /// Adds the current reports of all live processes.
-    pub fn observe(&mut self, live: &BTreeMap<Process, Report>) -> Assessment {
+    /// Adds the current reports of all live processes. `observed_time` has passed since the last call.
+    pub fn observe(&mut self, live: &BTreeMap<Process, Report>, observed_time: Duration) -> Assessment {
         self.now += 1;
         let since = |process: &Process| (*process, self.live_since.get(process).copied().unwrap_or(self.now));
         self.live_since = live.keys().map(since).collect();
         let judged = live.iter().filter(|(process, _)| self.now >= self.live_since[*process] + WARM_UP);
         let reports: Reports<'_> = judged.map(|(process, report)| (process.node, report)).collect();
-        self.update_trends(&reports);
+        self.update_trends(&reports, observed_time);
         let mut assessment = Assessment { findings: self.findings(), ..Assessment::default() };
         for process in live.keys() {
             let is_judged = reports.contains_key(&process.node);
@@ -118,19 +119,18 @@ impl Monitor {
 
     /// The current symptoms, without those that are still so recent that a scheduling delay explains them. A delay does
     /// not excuse a fault that was established before.
-    fn unexplained_symptoms(&mut self, reports: &Reports<'_>) -> BTreeMap<Subject, Symptom> {
+    fn unexplained_symptoms(&mut self, reports: &Reports<'_>, observed_time: Duration) -> BTreeMap<Subject, Symptom> {
         let mut present = symptoms(reports);
-        let since = |subject: &Subject| (*subject, self.present_since.get(subject).copied().unwrap_or(self.now));
-        self.present_since = present.keys().map(since).collect();
+        let age_of = |subject| self.ages.get(subject).map_or(Self::PERIOD, |age| age.saturating_add(observed_time));
+        self.ages = present.keys().map(|subject| (*subject, age_of(subject))).collect();
         present.retain(|subject, _| {
-            let age = self.now - self.present_since[subject];
-            self.persists(*subject) || age >= explained_observations(subject.possible_delay(reports))
+            self.persists(*subject) || self.ages[subject] > explained_time(subject.possible_delay(reports))
         });
         present
     }
 
-    fn update_trends(&mut self, reports: &Reports<'_>) {
-        let present = self.unexplained_symptoms(reports);
+    fn update_trends(&mut self, reports: &Reports<'_>, observed_time: Duration) {
+        let present = self.unexplained_symptoms(reports, observed_time);
         self.trends.retain(|subject, trend| {
             if !present.contains_key(subject) {
                 trend.score -= 1;
@@ -153,7 +153,7 @@ impl Monitor {
 
     /// Whether there is a symptom, even one that does not count yet.
     fn is_suspected(&self, subject: Subject) -> bool {
-        self.trends.contains_key(&subject) || self.present_since.contains_key(&subject)
+        self.trends.contains_key(&subject) || self.ages.contains_key(&subject)
     }
 
     /// The nodes that reach a majority without the connections whose fault counts.

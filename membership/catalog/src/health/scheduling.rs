@@ -30,11 +30,18 @@ impl SchedulingDelay {
     pub(super) fn is_starvation(self) -> bool {
         self.recurring >= STARVED_FROM
     }
+
+    /// How much of the time between two observations a node with this delay counts. A single pause does not count,
+    /// because the node has seen nothing meanwhile. Recurring ones do, or they would postpone a verdict twice: they make
+    /// observations rare, and they raise the [`explained_time`].
+    #[must_use]
+    pub fn observed_time(self, elapsed: Duration) -> Duration {
+        elapsed.min(Monitor::PERIOD.saturating_add(self.recurring))
+    }
 }
 
-/// The number of consecutive observations of a symptom that a scheduling delay explains.
+/// For how long a scheduling delay explains a symptom.
 #[must_use]
-pub fn explained_observations(delay: Duration) -> u64 {
-    let explained = delay.saturating_mul(EXPLAINED_FACTOR);
-    wire::to_micros(explained) / wire::to_micros(Monitor::PERIOD)
+pub const fn explained_time(delay: Duration) -> Duration {
+    delay.saturating_mul(EXPLAINED_FACTOR)
 }

@@ -55,7 +55,13 @@ impl Cluster {
     }
 
     fn after(&mut self, observations: usize) -> Assessment {
-        (0..observations).map(|_| self.monitor.observe(&self.reports)).last().unwrap()
+        (0..observations).map(|_| self.monitor.observe(&self.reports, Monitor::PERIOD)).last().unwrap()
+    }
+
+    /// One observation by node 1, this long after its last.
+    fn after_pause(&mut self, elapsed: Duration) -> Assessment {
+        let observed_time = self.report(1).scheduling.observed_time(elapsed);
+        self.monitor.observe(&self.reports, observed_time)
     }
 
     fn impaired_after(&mut self, observations: usize) -> Vec<(u64, Impairment)> {
@@ -250,6 +256,30 @@ fn a_busy_machine_only_postpones_the_verdict_on_a_real_fault() {
     cluster.set_delay(2, 200 * MS, 150 * MS);
     cluster.report(2).sync = Some(100 * MS);
     assert_eq!(cluster.impaired_after(2 * A_WHILE), [(2, Impairment::SlowDisk)]);
+}
+
+#[test]
+fn a_starved_observer_excuses_a_fault_for_eight_times_the_delay_of_both_ends() {
+    let mut cluster = Cluster::of(3);
+    let pause = 1_400 * MS;
+    (1..=3).for_each(|node| cluster.set_delay(node, pause, pause));
+    cluster.set_path(1, 3, Path::Silent);
+    for _ in 0..16 {
+        assert!(cluster.after_pause(pause).severed.is_empty());
+    }
+    let verdict = (0..A_WHILE).map(|_| cluster.after_pause(pause)).last().unwrap();
+    assert!(verdict.severed.contains(&(NodeId(1), NodeId(3))), "{verdict:?}");
+}
+
+#[test]
+fn a_single_pause_of_the_observer_does_not_age_the_symptoms_of_others() {
+    let mut cluster = Cluster::of(3);
+    cluster.set_delay(2, 1_000 * MS, MS);
+    cluster.set_path(2, 3, Path::Silent);
+    cluster.after(1);
+    cluster.set_delay(1, 60_000 * MS, MS);
+    cluster.after_pause(60_000 * MS);
+    assert_eq!(cluster.after(2 * A_WHILE).findings, []);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Saturates at the highest number that a report can carry.
-pub(super) fn to_micros(duration: Duration) -> u64 {
+fn to_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
