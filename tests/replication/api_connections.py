@@ -36,16 +36,29 @@ def repair() -> None:
     run("iptables --flush INPUT")
 
 
-def cut_an_idle_connection(node: Node, leader: Node) -> None:
+def cut_the_connection(node: Node, leader: Node) -> str:
+    """Opens the API's connection, drops its packets from then on, and returns its local port."""
     others = connections(node, leader, "established")
     assert browse(node) == 200
     (port,) = connections(node, leader, "established") - others
     drop(f"--sport {port}")
     drop(f"--dport {port}")
+    return port
+
+
+def cut_an_idle_connection(node: Node, leader: Node) -> None:
+    port = cut_the_connection(node, leader)
     eventually("closed by the leader", lambda: not is_established(f"dport = :{port}"))
     eventually("closed by the node", lambda: not is_established(f"sport = :{port}"))
     repair()
     assert browse(node) == 200
+
+
+def ask_on_a_broken_connection(node: Node, leader: Node) -> None:
+    port = cut_the_connection(node, leader)
+    assert is_established(f"sport = :{port}"), "the node has noticed the fault before the request"
+    assert browse(node) == 200
+    repair()
 
 
 def abandon_an_attempt_to_connect(node: Node, leader: Node) -> None:
@@ -64,7 +77,7 @@ def main() -> None:
         skipped("api_connections", "it needs a network namespace")
         return
     run("ip link set lo up")
-    for fault in (cut_an_idle_connection, abandon_an_attempt_to_connect):
+    for fault in (cut_an_idle_connection, ask_on_a_broken_connection, abandon_an_attempt_to_connect):
         with Cluster() as cluster:
             cluster.nodes[0].declare(QUEUE, {"x-queue-type": "quorum"})
             leader = cluster.leader_of(QUEUE)

@@ -1,7 +1,7 @@
 //! The HTTP/2 connections to the other nodes, which stay open between requests.
 //!
 //! A broken connection and an abandoned attempt to connect are discarded, because they would fail a later request. A
-//! request can still fail if it starts in the seconds before this node notices that the connection is broken.
+//! request that starts before this node notices the fault still fails, so callers repeat those that change nothing.
 
 use std::collections::HashMap;
 use std::time::Duration;

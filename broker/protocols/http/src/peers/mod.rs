@@ -220,7 +220,12 @@ impl Connections {
         path: String,
         authorization: String,
     ) -> Result<Bytes, PeerError> {
-        let response = self.send(&target.peer, method.clone(), &path, &authorization, Vec::new()).await?;
+        let send = || self.send(&target.peer, method.clone(), &path, &authorization, Vec::new());
+        let response = match send().await {
+            // The connection may have broken before the request. The second attempt gets a new one.
+            Err(_) if method.is_safe() => send().await?,
+            response => response?,
+        };
         if response.headers().contains_key(GRPC_HEADER) {
             return self.request_over_http(&target.http, method, path, authorization).await;
         }
