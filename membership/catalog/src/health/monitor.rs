@@ -3,6 +3,7 @@
 //! Time is counted in observations, and the age of a symptom in [observed time](super::SchedulingDelay::observed_time), so
 //! a process that was suspended draws no conclusion from its own absence.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -60,17 +61,28 @@ pub struct Assessment {
     pub severed: BTreeSet<(NodeId, NodeId)>,
     /// The nodes that are judged and have no symptom that could impair them.
     fit: BTreeSet<NodeId>,
+    /// The nodes that serve and reach a majority, each with the number of nodes that reach a majority but not its membership port.
+    out_of_reach: BTreeMap<NodeId, usize>,
 }
 
 impl Assessment {
     /// The nodes that would be better leaders of the catalog than this one, best first.
+    ///
+    /// A node that the leader cannot reach stops working, whereas a slow leader only delays changes. Reach therefore comes
+    /// first: a slow node is better if it reaches more nodes, and a fit one is not if it reaches fewer.
     #[must_use]
     pub fn better_leaders(&self, leader: Process) -> Vec<NodeId> {
         let faults = |node: NodeId| self.apart.iter().filter(|(from, _)| *from == node).count();
         let is_impaired = self.impaired.get(&leader).is_some_and(|impairment| *impairment > Impairment::Recovering);
         let own = if is_impaired { usize::MAX } else { faults(leader.node) };
-        let mut better: Vec<NodeId> = self.fit.iter().copied().filter(|node| faults(*node) < own).collect();
-        better.sort_by_key(|node| faults(*node));
+        let own_out_of_reach = self.out_of_reach.get(&leader.node);
+        let is_better = |node: &NodeId| match own_out_of_reach.map(|own| self.out_of_reach[node].cmp(own)) {
+            Some(Ordering::Less) => true,
+            Some(Ordering::Greater) => false,
+            Some(Ordering::Equal) | None => self.fit.contains(node) && faults(*node) < own,
+        };
+        let mut better: Vec<NodeId> = self.out_of_reach.keys().copied().filter(is_better).collect();
+        better.sort_by_key(|node| (self.out_of_reach[node], !self.fit.contains(node), faults(*node)));
         better
     }
 }
@@ -114,7 +126,19 @@ impl Monitor {
         let is_slow = |node| [Subject::Disk(node), Subject::Cpu(node)].iter().any(|it| self.trends.contains_key(it));
         let is_fit = |node: &NodeId| !is_impaired(node) && !is_slow(*node);
         let fit = well_connected.into_iter().filter(is_fit).collect();
-        Assessment { fit, ..assessment }
+        let out_of_reach = self.out_of_reach(&reports, &assessment.impaired);
+        Assessment { fit, out_of_reach, ..assessment }
+    }
+
+    fn out_of_reach(&self, reports: &Reports<'_>, impaired: &BTreeMap<Process, Impairment>) -> BTreeMap<NodeId, usize> {
+        let connected = self.well_connected(reports, Subject::Broken, Self::is_suspected);
+        let is_out_of_reach = |one: NodeId, other: NodeId| {
+            let trend = self.trends.get(&Subject::Broken(one.min(other), one.max(other)));
+            trend.is_some_and(|trend| trend.persists && trend.symptom.breaks_membership())
+        };
+        let count = |node: NodeId| connected.iter().filter(|peer| is_out_of_reach(node, **peer)).count();
+        let is_serving = |node: &NodeId| impaired.iter().all(|(process, it)| process.node != *node || it.is_serving());
+        connected.iter().copied().filter(is_serving).map(|node| (node, count(node))).collect()
     }
 
     /// The current symptoms, without those that are still so recent that a scheduling delay explains them. A delay does

@@ -46,6 +46,11 @@ pub enum Symptom {
 }
 
 impl Symptom {
+    /// Whether one of the two nodes could not serve the other as the catalog's leader.
+    pub(super) const fn breaks_membership(self) -> bool {
+        matches!(self, Self::DropsLargePackets { .. } | Self::Unreachable { port: Port::Membership | Port::Both, .. })
+    }
+
     /// The other end, if the symptom concerns a connection.
     pub(super) const fn peer_mut(&mut self) -> Option<&mut NodeId> {
         match self {

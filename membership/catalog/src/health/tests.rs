@@ -163,6 +163,22 @@ fn one_cut_link_impairs_no_node_but_moves_the_catalog_to_the_third() {
 }
 
 #[test]
+fn a_slow_node_leads_the_catalog_if_it_reaches_more_nodes() {
+    let starve_all = |cluster: &mut Cluster| (1..=3).for_each(|node| cluster.set_delay(node, 500 * MS, 500 * MS));
+    let slow_the_disk = |cluster: &mut Cluster| cluster.report(3).sync = Some(900 * MS);
+    for slow_down in [starve_all, slow_the_disk] {
+        let mut cluster = Cluster::of(3);
+        slow_down(&mut cluster);
+        cluster.report(1).links = Some([NodeId(3)].into());
+        assert_eq!(cluster.after(100).better_leaders(process(1, 1)), [], "leases need no replication link");
+        cluster.set_path(1, 2, Path::Silent);
+        let assessment = cluster.after(100);
+        assert_eq!(assessment.better_leaders(process(1, 1)), [NodeId(3)]);
+        assert_eq!(assessment.better_leaders(process(3, 1)), []);
+    }
+}
+
+#[test]
 fn a_node_is_down_if_it_alone_stays_without_a_lease() {
     let mut cluster = Cluster::of(3);
     cluster.report(1).lease_gap = MAX_LEASE_GAP - Duration::from_secs(1);
