@@ -19,7 +19,7 @@ use warren_types::{NodeId, QueueId};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
-use crate::peers::Peers;
+use crate::peers::{Effect, Peers};
 use crate::request::{Query, parse_json};
 use crate::state::Api;
 
@@ -50,7 +50,7 @@ impl warren_backup::Peers for Forwarder<'_> {
     fn read_share(&self, node: NodeId, share: &Share) -> Chunks {
         // Numbers can always be written as JSON.
         let body = serde_json::to_vec(share).unwrap_or_default();
-        Box::pin(ReceiverStream::new(self.peers.stream(self.authorization, node, LOCAL, body)))
+        Box::pin(ReceiverStream::new(self.peers.stream(self.authorization, node, LOCAL, body, Effect::Reads)))
     }
 
     fn restored<'a>(

@@ -12,6 +12,7 @@ use warren_types::NodeId;
 
 use crate::auth::User;
 use crate::error::ApiResult;
+use crate::peers::Effect;
 use crate::request::parse_json;
 use crate::state::Api;
 
@@ -45,7 +46,7 @@ impl Forwarder {
 
 impl warren_standby::Peers for Forwarder {
     fn changes(&self, node: NodeId, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<u8>, PeerError>> {
-        let mut chunks = self.api.peers.stream(&self.authorization, node, LOCAL_CHANGES, request);
+        let mut chunks = self.api.peers.stream(&self.authorization, node, LOCAL_CHANGES, request, Effect::Reads);
         Box::pin(async move {
             let mut response = Vec::new();
             while let Some(chunk) = chunks.recv().await {

@@ -19,7 +19,7 @@ use warren_verification::{Reply, Request};
 
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult};
-use crate::peers::Peers;
+use crate::peers::{Effect, Peers};
 use crate::request::parse_json;
 use crate::state::Api;
 
@@ -45,7 +45,7 @@ impl warren_verification::Peers for Forwarder {
     fn inspect(&self, node: NodeId, request: &Request) -> BoxFuture<'static, Result<Reply, PeerError>> {
         // Numbers can always be written as JSON.
         let body = serde_json::to_vec(request).unwrap_or_default();
-        let mut chunks = self.peers.stream(&self.authorization, node, LOCAL, body);
+        let mut chunks = self.peers.stream(&self.authorization, node, LOCAL, body, Effect::Reads);
         Box::pin(async move {
             let mut reply = Vec::new();
             while let Some(chunk) = chunks.recv().await {

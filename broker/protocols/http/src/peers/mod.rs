@@ -49,6 +49,31 @@ const GRPC_HEADER: &str = "grpc-status";
 /// The response of each node.
 pub(crate) type Responses<T> = BTreeMap<NodeId, Result<T, PeerError>>;
 
+/// What a request does on the other node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// It changes nothing, so it is repeated once if its connection turns out to be broken.
+    Reads,
+    /// It is never repeated, because it may have arrived.
+    Changes,
+}
+
+/// A request to another node.
+struct Call {
+    method: Method,
+    path: String,
+    authorization: String,
+    body: Bytes,
+    effect: Effect,
+}
+
+impl Call {
+    fn without_body(method: Method, path: String, authorization: &str) -> Self {
+        let effect = if method.is_safe() { Effect::Reads } else { Effect::Changes };
+        Self { method, path, authorization: authorization.to_owned(), body: Bytes::new(), effect }
+    }
+}
+
 /// The ways to reach the other nodes.
 #[derive(Debug)]
 struct Connections {
@@ -126,13 +151,20 @@ impl Peers {
         node: NodeId,
         path: &'static str,
         body: Vec<u8>,
+        effect: Effect,
     ) -> mpsc::Receiver<Result<Bytes, PeerError>> {
         let (to, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         let address = self.cluster.catalog().node(node).map(|node| node.addresses.peer.clone()).unwrap_or_default();
         let nodes = Arc::clone(&self.connections);
-        let authorization = authorization.to_owned();
+        let call = Call {
+            method: Method::POST,
+            path: path.to_owned(),
+            authorization: authorization.to_owned(),
+            body: body.into(),
+            effect,
+        };
         tokio::spawn(warren_tasks::inherited(async move {
-            if let Err(error) = nodes.forward(&address, path, &authorization, body, &to).await {
+            if let Err(error) = nodes.forward(&address, &call, &to).await {
                 // This fails only if the receiver has gone.
                 let _ = to.send(Err(error)).await;
             }
@@ -173,10 +205,9 @@ impl Peers {
             } else if live.iter().any(|process| process.node == node) {
                 let target = Target { peer: known.addresses.peer.clone(), http: known.addresses.http.clone() };
                 let nodes = Arc::clone(&self.connections);
-                let authorization = authorization.to_owned();
-                let method = method.clone();
+                let call = Call::without_body(method.clone(), path, authorization);
                 requests.pending.spawn(warren_tasks::inherited(async move {
-                    let response = timeout(TIMEOUT, nodes.request(&target, method, path, authorization)).await;
+                    let response = timeout(TIMEOUT, nodes.request(&target, call)).await;
                     (node, response.unwrap_or(Err(PeerError::Timeout(TIMEOUT))))
                 }));
             } else {
@@ -189,7 +220,8 @@ impl Peers {
     /// The round-trip time to a node; `None` if it does not answer within `limit`.
     pub(crate) async fn latency(&self, address: &str, limit: Duration) -> Option<Duration> {
         // Every version answers this, if only that it does not know the path.
-        let ask = async || self.connections.send(address, Method::GET, "/", "", Vec::new()).await.ok().map(drop);
+        let call = Call::without_body(Method::GET, "/".to_owned(), "");
+        let ask = async || self.connections.send(address, &call).await.ok().map(drop);
         let twice = async {
             // The first request may have to connect.
             ask().await?;
@@ -213,21 +245,10 @@ impl Connections {
         Self { channels: Channels::new(trust), earlier: earlier.new_agent() }
     }
 
-    async fn request(
-        &self,
-        target: &Target,
-        method: Method,
-        path: String,
-        authorization: String,
-    ) -> Result<Bytes, PeerError> {
-        let send = || self.send(&target.peer, method.clone(), &path, &authorization, Vec::new());
-        let response = match send().await {
-            // The connection may have broken before the request. The second attempt gets a new one.
-            Err(_) if method.is_safe() => send().await?,
-            response => response?,
-        };
+    async fn request(&self, target: &Target, call: Call) -> Result<Bytes, PeerError> {
+        let response = self.send(&target.peer, &call).await?;
         if response.headers().contains_key(GRPC_HEADER) {
-            return self.request_over_http(&target.http, method, path, authorization).await;
+            return self.request_over_http(&target.http, call).await;
         }
         let status = response.status();
         let body = to_bytes(response.into_body(), usize::MAX).await;
@@ -239,31 +260,31 @@ impl Connections {
     }
 
     /// Sends a request over the connection to a node. The body of the response is still to come.
-    async fn send(
-        &self,
-        address: &str,
-        method: Method,
-        path: &str,
-        authorization: &str,
-        body: Vec<u8>,
-    ) -> Result<Response, PeerError> {
-        let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, authorization);
+    async fn send(&self, address: &str, call: &Call) -> Result<Response, PeerError> {
+        match self.send_once(address, call).await {
+            Err(_) if call.effect == Effect::Reads => self.send_once(address, call).await,
+            response => response,
+        }
+    }
+
+    async fn send_once(&self, address: &str, call: &Call) -> Result<Response, PeerError> {
+        let request = Request::builder().method(&call.method).uri(&call.path);
+        let request = request.header(header::AUTHORIZATION, &call.authorization);
         let request = request.header(header::CONTENT_TYPE, "application/json");
-        let request = request.body(tonic::body::Body::new(Body::from(body))).map_err(|error| failed(&error))?;
+        let request =
+            request.body(tonic::body::Body::new(Body::from(call.body.clone()))).map_err(|error| failed(&error))?;
         let response = self.channels.send(address, request).await.map_err(|error| failed(&error))?;
         Ok(response.map(Body::new))
     }
 
-    /// Forwards the response to a `POST` request, until it ends or the receiver has gone.
+    /// Forwards the response to a request, until it ends or the receiver has gone.
     async fn forward(
         &self,
         address: &str,
-        path: &str,
-        authorization: &str,
-        body: Vec<u8>,
+        call: &Call,
         to: &mpsc::Sender<Result<Bytes, PeerError>>,
     ) -> Result<(), PeerError> {
-        let response = timeout(TIMEOUT, self.send(address, Method::POST, path, authorization, body)).await;
+        let response = timeout(TIMEOUT, self.send(address, call)).await;
         let response = response.map_err(|_| PeerError::Timeout(TIMEOUT))??;
         if response.headers().contains_key(GRPC_HEADER) || response.status() == StatusCode::NOT_FOUND {
             return Err(PeerError::Unsupported);
@@ -282,13 +303,8 @@ impl Connections {
         Ok(())
     }
 
-    async fn request_over_http(
-        &self,
-        address: &str,
-        method: Method,
-        path: String,
-        authorization: String,
-    ) -> Result<Bytes, PeerError> {
+    async fn request_over_http(&self, address: &str, call: Call) -> Result<Bytes, PeerError> {
+        let Call { method, path, authorization, .. } = call;
         let agent = self.earlier.clone();
         let uri = format!("http://{address}{path}");
         let asked = warren_tasks::spawn_blocking(move || {

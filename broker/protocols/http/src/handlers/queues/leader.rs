@@ -24,6 +24,7 @@ use super::removal::{self, Batch};
 use crate::auth::User;
 use crate::error::{ApiError, ApiResult, refusal};
 use crate::handlers::messages;
+use crate::peers::Effect;
 use crate::request::parse_json;
 use crate::state::Api;
 
@@ -63,6 +64,13 @@ pub(super) enum Work {
 }
 
 impl Work {
+    const fn effect(&self) -> Effect {
+        match self {
+            Self::Browse(_) | Self::Count => Effect::Reads,
+            Self::Remove { .. } | Self::MoveReady { .. } => Effect::Changes,
+        }
+    }
+
     /// Where it moves messages; `None` if it moves none.
     fn destination(&self) -> Option<Destination> {
         match self {
@@ -177,10 +185,11 @@ pub(super) async fn send(api: &Api, user: &User, order: Order) -> Result<Outcome
             .await
             .map_err(|error| error.to_string())?;
     }
-    let removes = matches!(order.work, Work::Remove { .. } | Work::MoveReady { .. });
-    let unsure = if removes { "; browse the queue to see what was done" } else { "" };
+    let effect = order.work.effect();
+    let unsure = if effect == Effect::Changes { "; browse the queue to see what was done" } else { "" };
     // Text and numbers can always be written as JSON.
-    let mut chunks = api.peers.stream(&user.authorization, node, LOCAL, serde_json::to_vec(&order).unwrap_or_default());
+    let body = serde_json::to_vec(&order).unwrap_or_default();
+    let mut chunks = api.peers.stream(&user.authorization, node, LOCAL, body, effect);
     let mut answer = Vec::new();
     while let Some(chunk) = chunks.recv().await {
         answer.extend_from_slice(&chunk.map_err(|why| format!("the queue's leader {name} {why}{unsure}"))?);
