@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use warren_membership::clock;
 use warren_types::Process;
 
@@ -15,12 +16,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The silences after which a real link counts as stalled, and as broken.
 const STALL: Duration = Duration::from_millis(1_250);
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// A real link counts its checks instead of time, so a pause of the receiver adds only one interval to a silence.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug)]
 struct Link {
     peer: Process,
-    /// The true time of its last keep-alive; `None` if the peer has closed the link.
-    heard_at: Option<Duration>,
+    /// The time that the receiver has counted since the last keep-alive; `None` if the peer has closed the link.
+    silence: Option<Duration>,
 }
 
 /// The links of all nodes, by receiver and sender.
@@ -37,7 +40,7 @@ impl Links {
         self.0.retain(|(to, _), _| *to != host);
         for ((to, from), link) in &mut self.0 {
             if *from == host && passes(host, *to) {
-                link.heard_at = None;
+                link.silence = None;
             }
         }
     }
@@ -50,8 +53,8 @@ impl Links {
 }
 
 impl Link {
-    fn is_silent_for(&self, silence: Duration) -> bool {
-        self.heard_at.is_none_or(|heard_at| heard_at + silence < kernel::with(|kernel| kernel.now))
+    fn is_silent_for(&self, limit: Duration) -> bool {
+        self.silence.is_none_or(|silence| silence > limit)
     }
 }
 
@@ -59,8 +62,10 @@ impl Link {
 pub(crate) async fn run(node: Arc<Node>) {
     let membership = &node.membership;
     let mut reported = None;
+    let mut polled_at = Instant::now();
     loop {
-        exchange_keep_alives(&node);
+        exchange_keep_alives(&node, polled_at.elapsed().min(CHECK_INTERVAL));
+        polled_at = Instant::now();
         let working = node.surroundings.links.lock().working(node.host);
         if reported.as_ref() != Some(&working) {
             membership.set_links(working.iter().map(|process| process.node).collect());
@@ -70,19 +75,19 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-fn exchange_keep_alives(node: &Node) {
+fn exchange_keep_alives(node: &Node, counted: Duration) {
     let mut links = node.surroundings.links.lock();
-    let keep_alive = Link { peer: node.membership.process(), heard_at: Some(kernel::with(|kernel| kernel.now)) };
+    let keep_alive = Link { peer: node.membership.process(), silence: Some(Duration::ZERO) };
     for other in (0..node.surroundings.history.nodes).filter(|other| *other != node.host) {
         if passes(node.host, other) {
             links.0.insert((other, node.host), keep_alive);
         }
         let incoming = (node.host, other);
-        if let Some(link) = links.0.get(&incoming).copied()
-            && link.is_silent_for(TIMEOUT + node.membership.allowance())
-        {
-            links.0.remove(&incoming);
+        let Some(link) = links.0.get_mut(&incoming) else { continue };
+        link.silence = link.silence.map(|silence| silence + counted);
+        if link.is_silent_for(TIMEOUT + node.membership.allowance()) {
             node.membership.suspect(link.peer);
+            links.0.remove(&incoming);
         }
     }
 }
