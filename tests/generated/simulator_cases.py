@@ -127,5 +127,15 @@ class Simulator(unittest.TestCase):
         self.assert_between(-60, wall, -59.8)
         self.assert_between(0, monotonic, 0.2)
 
+    def test_a_process_can_be_killed_in_the_turn_that_wakes_it(self) -> None:
+        status, _ = simulate("""
+            child = subprocess.Popen([sys.executable, "-c", "import os, time; os.read(0, 1); time.sleep(60)"], stdin=subprocess.PIPE)
+            time.sleep(5)
+            os.write(child.stdin.fileno(), b"x")
+            os.kill(child.pid, 9)
+            result = child.wait()
+        """)
+        self.assertEqual(status, -9)
+
     def test_the_exit_status_is_the_commands(self) -> None:
         self.assertEqual(subprocess.run([os.environ["SIMULATOR"], "--", "sh", "-c", "exit 7"], check=False).returncode, 7)

@@ -119,6 +119,10 @@ impl Simulation {
     fn take_calls(&mut self) -> anyhow::Result<()> {
         loop {
             for call in self.threads.settle()?.into_values() {
+                // An earlier one of these calls may have killed its process.
+                if !self.threads.all.contains_key(&call.thread) {
+                    continue;
+                }
                 // A socket that the turn has closed must not be found any more.
                 if Network::depends_on_closes(call) {
                     self.network.on_events(&mut self.machines, self.now)?;
