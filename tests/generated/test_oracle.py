@@ -456,6 +456,13 @@ class Order(OracleTest):
         self.expect(story().deliver(1, "a", 3, holds=2).deliver(2, "b", 4), "group")
         self.expect(story().deliver(2, "a", 3).deliver(1, "b", 4), "group")
 
+    def test_the_late_acknowledgement_of_an_earlier_holder_frees_the_group(self) -> None:
+        for verdict, holds, rules in (("ack", 2, []), ("nack", 2, ["group"]), ("ack", 30, ["group"])):
+            story = Story({"x-message-groups": True}).publish(1, 2, group="g").operate("isolate", 4, 20, nodes=["node-2"])
+            story.session("a", node="node-2")
+            story.deliver(1, "a", 3, verdict, holds).deliver(1, "b", 10, holds=40, redelivered=True)
+            self.expect(story.deliver(2, "b", 20), *rules)
+
     def test_readers_of_a_stream_skip_and_repeat_nothing(self) -> None:
         def story(*read: int) -> Story:
             result = Story(type="stream").publish(1, 2).deliver(1, "final-q", 5).deliver(2, "final-q", 6)

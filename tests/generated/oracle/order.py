@@ -6,7 +6,7 @@ from collections.abc import Hashable, Iterator
 
 from tests.generated.ledger import Delivery, Message, Session
 from tests.generated.oracle.deliveries import is_held
-from tests.generated.oracle.history import History, Violation
+from tests.generated.oracle.history import REMOVING, History, Violation
 from tests.generated.oracle.journeys import Journeys
 from tests.generated.oracle.passage import lane_in
 from tests.generated.oracle.stays import Stay
@@ -104,6 +104,13 @@ def priority_order(journeys: Journeys) -> Iterator[Violation]:
                     yield Violation("priority", f"{queue.name} delivered {earlier.id} before {later.id}, whose priority is higher")
 
 
+def may_have_left(history: History, held: Delivery, time: float) -> bool:
+    """Whether the late settle of an earlier holder may have removed the message by that time (guarantee 4)."""
+    deliveries = history.by_queue[history.consumer(held.session).queue][held.message]
+    removals = [it for it in deliveries if it.time < held.time and it.verdict in REMOVING and it.settled < time]
+    return any(not history.is_certain(it) for it in removals)
+
+
 def group_order(journeys: Journeys) -> Iterator[Violation]:
     """A message is delivered only when all earlier messages of its group have left; see docs/applications/message-groups.md."""
     history = journeys.history
@@ -123,7 +130,7 @@ def group_order(journeys: Journeys) -> Iterator[Violation]:
                     continue
                 if history.messages[earlier.message].number > history.messages[later.message].number:
                     yield Violation("group", f"{queue.name} delivered {later.message} after {earlier.message} of the same group")
-                elif is_held(history, earlier, later.time):
+                elif is_held(history, earlier, later.time) and not may_have_left(history, earlier, later.time):
                     yield Violation("group", f"{queue.name} delivered {later.message} while {earlier.session} held {earlier.message}")
 
 
