@@ -76,6 +76,11 @@ impl Timetable {
     /// Removes and returns up to [`MAX_DUE`] messages that are due at this time, by due time. Some of them may have
     /// left the queue.
     pub(crate) fn take(&mut self, now: u64) -> Vec<u64> {
+        self.take_with_times(now).into_iter().map(|(_, offset)| offset).collect()
+    }
+
+    /// Like [`Self::take`], but returns pairs of due time and offset.
+    pub(crate) fn take_with_times(&mut self, now: u64) -> Vec<(u64, u64)> {
         if let Some(run) = self.last.take_if(|run| run.time() <= now) {
             self.runs.insert(run);
         }
@@ -84,7 +89,7 @@ impl Timetable {
             && let Some(run) = self.runs.take_from(Run::default(), |run| run.time() <= now)
         {
             let mut offsets = run.offsets();
-            due.extend(offsets.by_ref().take(MAX_DUE - due.len()));
+            due.extend(offsets.by_ref().take(MAX_DUE - due.len()).map(|offset| (run.time(), offset)));
             if !offsets.is_empty() {
                 self.runs.insert(Run::new(run.time(), offsets));
             }

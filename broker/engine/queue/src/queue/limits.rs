@@ -7,6 +7,10 @@ use super::{Arrival, Queue, Stage};
 use crate::MAX_DUE;
 use crate::requeued::FRONT;
 
+/// How long after its due time a newly committed message is still offered to waiting consumers, in milliseconds. It
+/// covers a commit that waits for the removal of a failed mirror, but not one that waits for a node to return.
+const MAX_FRESH_OVERDUE: u64 = 5_000;
+
 /// A number of messages, and the bytes of their bodies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
@@ -87,7 +91,7 @@ impl<K: Copy + Eq + Hash> Queue<K> {
 
     /// Retires the ready messages that are due, and returns them in order of their due times. A held message is retired
     /// when it is returned. Messages from `fresh` on are left for the next call, because waiting consumers must be
-    /// offered them first.
+    /// offered them first, unless they are overdue by more than five seconds.
     ///
     /// It examines at most [`MAX_DUE`] messages. See [`Queue::is_behind`].
     pub fn take_due(&mut self, now: u64, fresh: u64) -> Vec<u64> {
@@ -97,14 +101,14 @@ impl<K: Copy + Eq + Hash> Queue<K> {
     /// Like [`Self::take_due`], but the due messages that `is_exempt` accepts stay, and lose their due times.
     pub fn take_due_except(&mut self, now: u64, fresh: u64, is_exempt: impl Fn(&Self, u64) -> bool) -> Vec<u64> {
         let mut due = std::mem::take(&mut self.overdue);
-        let examined = self.timetable.take(now);
+        let examined = self.timetable.take_with_times(now);
         self.is_behind = examined.len() == MAX_DUE && self.timetable.next().is_some_and(|next| next <= now);
-        for offset in examined {
+        for (time, offset) in examined {
             if is_exempt(self, offset) {
                 continue;
             }
-            if offset >= fresh {
-                self.timetable.put(offset, now);
+            if offset >= fresh && now - time <= MAX_FRESH_OVERDUE {
+                self.timetable.put(offset, time);
             } else if self.ready.remove(offset).is_some() || self.delayed.expire(offset) {
                 self.leaving.insert_one(offset);
                 due.push(offset);

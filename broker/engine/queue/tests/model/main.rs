@@ -37,7 +37,7 @@ enum Step {
     Claim(u8, u8),
     Purge,
     /// Time passes. The last messages, as many as the second number says, count as fresh.
-    Due(u8, Option<u8>),
+    Due(u16, Option<u8>),
     Excess,
     /// Delays the message for this time, or indefinitely.
     Delay(u8, Option<u8>),
@@ -83,7 +83,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => message().prop_map(Step::Release),
         1 => (message(), who()).prop_map(|(o, k)| Step::Claim(o, k)),
         1 => Just(Step::Purge),
-        2 => (0u8..8, prop::option::weighted(0.3, 0u8..5)).prop_map(|(t, f)| Step::Due(t, f)),
+        2 => (prop_oneof![20 => 0u16..8, 1 => 4_995u16..5_010], prop::option::weighted(0.3, 0u8..5))
+            .prop_map(|(t, f)| Step::Due(t, f)),
         1 => Just(Step::Excess),
         2 => (message(), prop::option::weighted(0.8, 0u8..10)).prop_map(|(o, t)| Step::Delay(o, t)),
         2 => Just(Step::Wake),

@@ -304,10 +304,9 @@ impl Model {
         let mut due: Vec<(u64, u64)> = self.messages.iter().filter_map(|(o, m)| Some((m.due?, *o))).collect();
         due.retain(|(due, _)| *due <= now);
         due.sort_unstable();
-        for (_, offset) in due {
+        for (time, offset) in due {
             let m = self.messages.get_mut(&offset).unwrap();
-            if offset >= fresh {
-                m.due = Some(now);
+            if offset >= fresh && now <= time + 5_000 {
                 continue;
             }
             m.due = None;

@@ -101,6 +101,24 @@ fn a_message_with_a_ttl_of_zero_reaches_only_waiting_consumers() {
 }
 
 #[test]
+fn a_message_whose_commit_comes_long_after_its_ttl_is_not_delivered() {
+    for (ttl, commit_millis, is_delivered) in
+        [(0, 5_000, true), (0, 5_001, false), (400, 5_400, true), (400, 11_000, false), (60_000, 11_000, true)]
+    {
+        let mut node = Node::dead_lettering(Rules { message_ttl: Some(ttl), ..Rules::default() });
+        node.consume();
+        let message = Message { body: Bytes::from_static(b"late"), properties: plain(), ..Message::default() };
+        let publish = Local::Publish { session: Session::new(ME, 1, 1, 0), messages: vec![(1, message)] };
+        node.turn([Input::Local(QUEUE, publish)]);
+        node.now = node.now.plus_micros(commit_millis * 1_000);
+        node.run_until_idle();
+        let was_delivered = node.replies.iter().any(|event| matches!(event, ToChannel::Deliver { .. }));
+        let expired = moves(Reason::Expired, if is_delivered { &[] } else { &["late"] });
+        assert_eq!((was_delivered, node.moved()), (is_delivered, expired), "TTL {ttl}, commit {commit_millis}");
+    }
+}
+
+#[test]
 fn rejected_messages_are_settled_after_their_transfer() {
     let mut node = Node::dead_lettering(Rules::default());
     node.mover = false;

@@ -19,8 +19,8 @@ const SELECTION_GRACE: u64 = 1_000_000;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Enforcement {
-    /// The first message that has become ready since the last dispatch. Waiting consumers get such messages before
-    /// their TTL is checked.
+    /// The first message that has become ready since the last dispatch. Waiting consumers get such messages even if
+    /// their TTL has just ended (see [`Queue::take_due`]).
     fresh: Option<u64>,
     /// The refused publishes below this offset have been retired.
     refused_until: u64,
