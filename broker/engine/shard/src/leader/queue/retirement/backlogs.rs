@@ -18,7 +18,8 @@ use crate::step::{Deferral, Obstacle, Progress, Resumption};
 const MIN_DELAY: u64 = 25_000;
 const MAX_DELAY: u64 = 8_000_000;
 /// A sweep over unroutable messages reads all of them, so the delay after it is at least this many
-/// times its duration, up to [`MAX_SWEEP_DELAY`].
+/// times its duration, up to [`MAX_SWEEP_DELAY`]. The shorter of the last two sweeps counts: a single slow one may have
+/// waited for other transfers, a node or the bucket, which says nothing about the cost of the next.
 const SWEEP_DELAY_FACTOR: u64 = 10;
 const MAX_SWEEP_DELAY: u64 = 180_000_000;
 
@@ -106,6 +107,8 @@ struct Backlog {
     runs: Runs,
     round: Option<Round>,
     sweep: Option<Sweep>,
+    /// The duration of the last complete sweep, in microseconds.
+    last_sweep_micros: u64,
     /// The size of the next round for a target queue.
     batch: usize,
     delay: u64,
@@ -117,7 +120,15 @@ impl Default for Backlog {
     /// A backlog begins with a failed attempt.
     fn default() -> Self {
         let round = Some(Round { failed: 1, ..Round::default() });
-        Self { runs: Runs::default(), round, sweep: None, batch: 1, delay: MIN_DELAY, due: Moment(0) }
+        Self {
+            runs: Runs::default(),
+            round,
+            sweep: None,
+            last_sweep_micros: 0,
+            batch: 1,
+            delay: MIN_DELAY,
+            due: Moment(0),
+        }
     }
 }
 
@@ -131,7 +142,9 @@ impl Backlog {
         }
         let swept = self.sweep.take_if(|sweep| self.runs.within(sweep.left.clone()).next().is_none());
         if swept.is_some() || self.sweep.is_none() && last.passed == 0 {
-            let pause = swept.map_or(0, |sweep| now.micros_since(sweep.began).saturating_mul(SWEEP_DELAY_FACTOR));
+            let duration = swept.map_or(0, |sweep| now.micros_since(sweep.began));
+            let previous = std::mem::replace(&mut self.last_sweep_micros, duration);
+            let pause = duration.min(previous).saturating_mul(SWEEP_DELAY_FACTOR);
             self.due = now.plus_micros(self.delay.max(pause.min(MAX_SWEEP_DELAY)));
             self.delay = (self.delay * 2).min(MAX_DELAY);
         }
@@ -374,5 +387,24 @@ mod tests {
         (0..1_000).for_each(|offset| backlogs.forget(offset));
         assert_eq!(run(&mut backlogs, &mut now, 70, |_, _| true), (0, vec![]));
         assert_eq!(backlogs.due(), None);
+    }
+
+    /// Runs one failing sweep that takes this many seconds. Returns the whole seconds until the next one.
+    fn pause_after_sweep(backlogs: &mut Backlogs, seconds: u64) -> u64 {
+        let began = backlogs.due().unwrap();
+        assert_eq!(backlogs.retry(began, 64), [(0, Reason::Expired)]);
+        defer(backlogs, 0, &[Obstacle::NoRoute]);
+        let ended = began.plus_micros(seconds * 1_000_000);
+        assert_eq!(backlogs.retry(ended, 64), []);
+        backlogs.due().unwrap().micros_since(ended) / 1_000_000
+    }
+
+    #[test]
+    fn only_repeated_slow_sweeps_lengthen_the_pause() {
+        let mut backlogs = Backlogs::default();
+        defer(&mut backlogs, 0, &[Obstacle::NoRoute]);
+        assert_eq!(backlogs.retry(Moment(0), 64), []);
+        let pauses = [5, 0, 5, 6, 30, 30, 0].map(|seconds| pause_after_sweep(&mut backlogs, seconds));
+        assert_eq!(pauses, [0, 0, 0, 50, 60, 180, 3]);
     }
 }
