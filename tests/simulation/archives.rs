@@ -48,10 +48,12 @@ fn the_promises_hold_with_a_faulty_bucket() {
     assert!(totals[0].0 < SEEDS || totals.iter().all(|(total, _)| *total > 0), "a case never occurs: {totals:?}");
 }
 
-/// A retry of unroutable dead letters waits for the bucket, so the next one comes after the usual time to recover.
+/// With some of these timings, one retry of unroutable dead letters waits for the bucket for several seconds.
 #[test]
-fn unroutable_messages_leave_after_a_slow_retry() {
+fn one_slow_retry_of_unroutable_messages_does_not_delay_the_next() {
     let history = archived(18_779);
-    let drained_at = |jitter| play(&history.with_jitter(jitter)).unwrap_or_else(|violation| panic!("{violation}")).now;
-    assert!((0..100).any(|jitter| drained_at(jitter) > 35_000_000), "the seed no longer delays a retry");
+    for jitter in 0..20 {
+        let world = play(&history.with_jitter(jitter)).unwrap_or_else(|violation| panic!("{violation}"));
+        assert!(world.now <= 35_000_000, "jitter {jitter}: drained after {} microseconds", world.now);
+    }
 }

@@ -20,7 +20,7 @@ pub(super) const MAX_ROUTING_DELAY: u64 = 180_000 * MS;
 
 impl World {
     /// Whether a queue with a bucket still has an unroutable message. The delay before its next attempt grows with the
-    /// duration of the last one, which may have waited for the bucket.
+    /// duration of the last two, which may both have waited for the bucket.
     pub(super) fn may_await_slow_retry(&self) -> bool {
         let is_live = |(queue, offset): &(QueueId, Offset)| {
             let mut replicas = self.nodes.iter().filter_map(|node| node.up.as_ref()?.shard.replica(*queue));
