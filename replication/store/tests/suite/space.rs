@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -56,6 +57,12 @@ fn table_bytes(data: &Path) -> u64 {
     tables.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
 }
 
+/// The disk space of the write-ahead log, including its preallocated and recycled files.
+fn allocated_log_bytes(data: &Path) -> u64 {
+    let logs = files(&data.join("db")).into_iter().filter(|file| file.extension() == Some("log".as_ref()));
+    logs.map(|file| file.metadata().unwrap().blocks() * 512).sum()
+}
+
 fn intact(store: &Database, queue: u64) -> u64 {
     all(store, QueueId(queue)).iter().filter(|(_, entry)| !entry.is_empty()).count() as u64
 }
@@ -103,8 +110,10 @@ fn a_full_disk_is_opened_and_drained_with_the_reserve() {
         [1..2, 2..3].into_iter().for_each(|queue| fill(&start(&data), queue, 30));
         fill_disk(&disk.join("ballast"));
 
+        // The start deletes the write-ahead log, whose size depends on how far the flushes had lagged.
+        let freed = allocated_log_bytes(&data);
         let store = start(&data);
-        assert!(available() < 16 * MIB, "the reserve is not for new messages");
+        assert!(available() < freed + MIB, "the reserve is not for new messages");
         store.commit(&[release(1, 30), (QueueId(2), None)]).unwrap();
         eventually("free space", || available() > 48 * MIB && data.join("reserve").exists());
     });
