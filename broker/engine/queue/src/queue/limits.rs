@@ -8,7 +8,7 @@ use crate::MAX_DUE;
 use crate::requeued::FRONT;
 
 /// How long after its due time a newly committed message is still offered to waiting consumers, in milliseconds. It
-/// covers a commit that waits for the removal of a failed mirror, but not one that waits for a node to return.
+/// covers a commit that waits for the removal of a crashed mirror, but not one that waits for a node to return.
 const MAX_FRESH_OVERDUE: u64 = 5_000;
 
 /// A number of messages, and the bytes of their bodies.
