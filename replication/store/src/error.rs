@@ -32,7 +32,7 @@ const DAMAGE_ADVICE: &str = "Delete nothing: this directory may hold the last co
      troubleshooting guide";
 
 /// The remedy for an error whose text contains one of these causes.
-const ADVICE: [(&[&str], &str); 5] = [
+const ADVICE: [(&[&str], &str); 6] = [
     (
         &["Permission denied", "Operation not permitted"],
         "Give the user that runs the node read and write access to the directory and all of its files",
@@ -45,6 +45,11 @@ const ADVICE: [(&[&str], &str); 5] = [
     (
         &["Column families not opened"],
         "A newer version of Warren has written it; start that version, and leave the directory as it is",
+    ),
+    (
+        &[crate::page_cache::STALE],
+        "Stop the programs that are reading the file, or restart the machine. Then check the disk, which has failed \
+         to store a write",
     ),
     (
         &["the file 'vouched'"],

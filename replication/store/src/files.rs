@@ -1,12 +1,13 @@
 //! Operations on the files of a data directory, and the checks that precede opening its database.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, Advice};
+use rustix::fs::Access;
 
 use crate::error::StoreError;
+use crate::page_cache;
 
 /// The files in a directory, in the order of their names. A missing directory has none.
 pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
@@ -21,14 +22,6 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
 
 pub(crate) fn sync_directory(directory: &Path) -> Result<(), StoreError> {
     File::open(directory.join(".")).and_then(|file| file.sync_all()).map_err(StoreError::file(directory))
-}
-
-/// Makes later reads of a file return what is on the disk. After a failed fsync, Linux keeps the unwritten pages in
-/// its cache and marks them clean, so another fsync would succeed without writing them.
-pub(crate) fn drop_cache(file: &File) -> io::Result<()> {
-    // Only clean pages can be dropped, and a killed process leaves dirty ones.
-    file.sync_data()?;
-    Ok(rustix::fs::fadvise(file, 0, None, Advice::DontNeed)?)
 }
 
 pub(crate) fn has_extension(file: &Path, extension: &str) -> bool {
@@ -47,7 +40,7 @@ pub(crate) fn prepare_recovery(data: &Path) -> Result<(), StoreError> {
         let holds_data = ["sst", "log", "seg"].iter().any(|extension| has_extension(file, extension));
         has_data |= holds_data;
         let checked = if has_extension(file, "log") || is_manifest(file) {
-            File::open(file).and_then(|file| drop_cache(&file))
+            page_cache::drop_stale(file, 0)
         } else if holds_data {
             // Wrong permissions would otherwise look like damage to every entry in the file.
             rustix::fs::access(file, Access::READ_OK).map_err(Into::into)

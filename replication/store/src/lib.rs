@@ -25,6 +25,7 @@ mod logs;
 mod manifest;
 mod memory;
 mod merged;
+mod page_cache;
 mod preview;
 mod probe;
 mod rebuild;

@@ -40,7 +40,7 @@ impl SyncedSequence {
     pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
         let fail = |source| StoreError::File { path: path.to_owned(), source };
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path).map_err(fail)?;
-        crate::files::drop_cache(&file).map_err(fail)?;
+        crate::page_cache::drop_stale(path, 0).map_err(fail)?;
         let mut bytes = [0; 16];
         let sequence = match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => {

@@ -17,7 +17,7 @@ use crate::error::{StoreError, is_shortage};
 
 /// Writes start and end at multiples of this many bytes. Direct I/O requires it, and a torn write then cannot
 /// damage an earlier one.
-pub(super) const PAGE: usize = 4 << 10;
+pub(crate) const PAGE: usize = 4 << 10;
 static ZEROS: [u8; PAGE] = [0; PAGE];
 /// The maximum size of a direct write, in bytes.
 const BUFFER: usize = 1 << 20;

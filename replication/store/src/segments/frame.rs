@@ -30,7 +30,6 @@ use super::file::{self, PAGE, SegmentFile};
 use super::{LINGER, Location, SegmentId, Segments};
 use crate::database::{META, column};
 use crate::error::StoreError;
-use crate::files::drop_cache;
 use crate::identity::synced;
 
 const HEADER: usize = 36;
@@ -144,7 +143,7 @@ pub(crate) fn replay(directory: &Path, db: &DB) -> Result<(), StoreError> {
     let found = db.latest_sequence_number();
     match File::open(&path) {
         Ok(file) => {
-            drop_cache(&file).map_err(StoreError::file(&path))?;
+            crate::page_cache::drop_stale(&path, tail.offset).map_err(StoreError::file(&path))?;
             while let Some(frame) = read(&file, tail.offset, |salt| salt == tail.bound_salt() || salt == tail.salt)
                 .map_err(StoreError::file(&path))?
             {

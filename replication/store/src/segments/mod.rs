@@ -39,7 +39,7 @@ use rocksdb::DB;
 
 use crate::error::StoreError;
 use file::SegmentFile;
-pub(crate) use file::SegmentReader;
+pub(crate) use file::{PAGE, SegmentReader};
 pub(crate) use frame::{Active, replay};
 pub(crate) use location::{Location, fingerprint};
 pub(crate) use reclaim::{Reclaimer, Waker};

@@ -1,9 +1,7 @@
 //! A read returns the entry that was last written under its key, or an empty one, which a rewrite repairs.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +14,6 @@ use warren_replication::step::Write;
 use warren_store::{Database, LogStore, Options, is_table_damage, open};
 use warren_types::{Index, QueueId};
 
-use crate::mounts::{mount, skip, unshared};
 use crate::segments::{OTHER, append, copy, files, large};
 use crate::{Q, all, checkpoint, eventually, indices, start, start_in_format_3, truncate};
 
@@ -37,7 +34,7 @@ fn copy_frame(dir: &Path, from: usize, to: usize) {
     edit(&segment(dir, 1), |bytes| bytes.copy_within(from * FRAME..(from + 1) * FRAME, to * FRAME));
 }
 
-fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
+pub(crate) fn position(bytes: &[u8], part: &[u8]) -> Option<usize> {
     bytes.windows(part.len()).position(|window| window == part)
 }
 
@@ -204,7 +201,7 @@ fn a_hole_is_damage() {
 }
 
 /// An entry that is stored in RocksDB. About sixteen fill a block.
-fn small(index: u64) -> Bytes {
+pub(crate) fn small(index: u64) -> Bytes {
     format!("<{index:08}>").repeat(100).into()
 }
 
@@ -404,31 +401,4 @@ fn a_rebuild_is_completed_although_an_ingested_table_is_missing() {
         store.check_age(0).unwrap();
         assert_eq!((damaged(&store, Q, small), indices(&*store).len()), (vec![], 1_000));
     }
-}
-
-/// After a failed fsync, the page cache has data that the disk lacks. Here the image of the disk is changed instead.
-#[test]
-fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
-    unshared(&["--mount"], |directory| {
-        let [image, disk, source] = ["image", "disk", "source"].map(|name| directory.join(name));
-        fs::create_dir(&disk).unwrap();
-        fs::File::create(&image).unwrap().set_len(32 << 20).unwrap();
-        let made = Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).status();
-        if !made.is_ok_and(|status| status.success()) || !mount(&["-o", "loop", image.to_str().unwrap()], &disk) {
-            return skip("mkfs.ext4 or a loop device is missing");
-        }
-        for (name, entry) in [("log", small as fn(u64) -> Bytes), ("frame", large)] {
-            let source = source.join(name);
-            let data = disk.join(name);
-            let store = start(&source);
-            store.commit(&append(Q, 1, entry(1))).unwrap();
-            copy(&source, &data, "db");
-            store.commit(&append(Q, 2, entry(0x7777))).unwrap();
-            copy(&source, &data, if name == "log" { "db" } else { "segments" });
-            rustix::fs::syncfs(fs::File::open(&disk).unwrap()).unwrap();
-            let at = position(&fs::read(&image).unwrap(), &entry(0x7777)[..64]).unwrap();
-            fs::File::options().write(true).open(&image).unwrap().write_all_at(&[0; 64], at as u64).unwrap();
-            assert_eq!(indices(&*start(&data)), [1], "{name}");
-        }
-    });
 }

@@ -17,6 +17,7 @@ mod faults;
 mod group_commit;
 mod mounts;
 mod opening;
+mod page_cache;
 mod segments;
 mod space;
 

@@ -1,0 +1,84 @@
+//! After a failed fsync, the page cache has data that the disk lacks. These tests change the image of a disk instead.
+
+use std::fs::{self, File};
+use std::io::{PipeReader, pipe};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use bytes::Bytes;
+use warren_store::{LogStore, Options, open};
+
+use crate::damage::{position, small};
+use crate::mounts::{mount, skip, unshared};
+use crate::segments::{append, copy, files, large};
+use crate::{Q, indices, start};
+
+/// A data directory whose second entry is only in the page cache.
+struct Unwritten {
+    data: PathBuf,
+    /// The file with that entry, and the entry's offset in it.
+    file: PathBuf,
+    offset: u64,
+}
+
+impl Unwritten {
+    /// Keeps the entry's page in the cache until the pipe is dropped: a pipe refers to a page instead of copying it.
+    fn pin(&self) -> PipeReader {
+        let (reader, writer) = pipe().unwrap();
+        let mut offset = self.offset;
+        assert_eq!(rustix::fs::sendfile(writer, File::open(&self.file).unwrap(), Some(&mut offset), 1), Ok(1));
+        reader
+    }
+}
+
+/// Runs the check for an entry in the write-ahead log, and for one in a segment. The check receives a pin of the page.
+fn with_unwritten_entries(check: fn(&Unwritten, PipeReader)) {
+    unshared(&["--mount"], |directory| {
+        let [image, disk, sources] = ["image", "disk", "source"].map(|name| directory.join(name));
+        fs::create_dir(&disk).unwrap();
+        File::create(&image).unwrap().set_len(32 << 20).unwrap();
+        let made = Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).status();
+        if !made.is_ok_and(|status| status.success()) || !mount(&["-o", "loop", image.to_str().unwrap()], &disk) {
+            return skip("mkfs.ext4 or a loop device is missing");
+        }
+        for (part, entry, index) in [("db", small as fn(u64) -> Bytes, 0x7777), ("segments", large, 0x7878)] {
+            let source = sources.join(part);
+            let data = disk.join(part);
+            let store = start(&source);
+            store.commit(&append(Q, 1, entry(1))).unwrap();
+            copy(&source, &data, "db");
+            store.commit(&append(Q, 2, entry(index))).unwrap();
+            copy(&source, &data, part);
+            rustix::fs::syncfs(File::open(&disk).unwrap()).unwrap();
+
+            let find = |file: &Path| Some(position(&fs::read(file).unwrap(), &entry(index)[..64])? as u64);
+            let holder = files(&data.join(part)).into_iter().find_map(|file| Some((find(&file)?, file)));
+            let (offset, file) = holder.unwrap();
+            let unwritten = Unwritten { data, file, offset };
+            let pin = unwritten.pin();
+            File::options().write(true).open(&image).unwrap().write_all_at(&[0; 64], find(&image).unwrap()).unwrap();
+            assert_eq!(find(&unwritten.file), Some(offset), "the cache still has the entry in {part}");
+            check(&unwritten, pin);
+        }
+    });
+}
+
+#[test]
+fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
+    with_unwritten_entries(|unwritten, pin| {
+        drop(pin);
+        assert_eq!(indices(&*start(&unwritten.data)), [1], "{}", unwritten.file.display());
+    });
+}
+
+#[test]
+fn a_start_is_refused_while_an_unwritten_page_cannot_be_evicted() {
+    with_unwritten_entries(|unwritten, pin| {
+        let recovered = open(&unwritten.data, &Options::new("a")).map(|store| indices(&*store));
+        let error = recovered.unwrap_err().to_string();
+        assert!(error.contains(unwritten.file.to_str().unwrap()) && error.contains("restart the machine"), "{error}");
+        drop(pin);
+        assert_eq!(indices(&*start(&unwritten.data)), [1], "{}", unwritten.file.display());
+    });
+}
