@@ -47,10 +47,14 @@ pub(crate) fn prepare_recovery(data: &Path) -> Result<(), StoreError> {
         } else {
             Ok(())
         };
-        // Another process that has the database open may delete files. RocksDB's lock reports that process later.
-        checked
-            .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
-            .map_err(StoreError::file(file))?;
+        match checked {
+            // Another process that has the database open may delete files. RocksDB's lock reports that process later.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+                return Err(StoreError::Locked { path: data.join("db") });
+            }
+            checked => checked.map_err(StoreError::file(file))?,
+        }
     }
     // Without this file, RocksDB creates an empty database, and all tables and segments would be deleted as unused.
     let current = data.join("db/CURRENT");

@@ -29,21 +29,26 @@ pub(crate) const STALE: &str = "the page cache holds data that the disk lacks";
 /// file. The eviction is therefore verified with direct reads, if the file system supports them.
 ///
 /// # Errors
-/// The file cannot be opened or synced, or it still differs from the disk after [`EVICTION_TIMEOUT`].
+/// The file cannot be opened or synced, or it still differs from the disk after [`EVICTION_TIMEOUT`]. The kind is
+/// [`ErrorKind::ResourceBusy`] if the reads differ while another process is writing the file.
 pub(crate) fn drop_stale(path: &Path, from: u64) -> io::Result<()> {
     let cached = File::open(path)?;
     // Only clean pages can be evicted, and a killed process leaves dirty ones.
     cached.sync_data()?;
     evict(&cached)?;
     let direct = match File::options().read(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(path) {
-        Err(error) if error.kind() == ErrorKind::InvalidInput => return Ok(()),
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::OPNOTSUPP)) => return Ok(()),
         opened => opened?,
     };
-    let end = cached.metadata()?.len();
+    let initial = cached.metadata()?;
+    let end = initial.len();
     let mut comparison = Comparison { cached, direct, buffer: vec![0; 2 * CHUNK + PAGE] };
     for start in (from - from % PAGE as u64..end).step_by(CHUNK) {
         let deadline = Instant::now() + EVICTION_TIMEOUT;
         while comparison.is_stale(start..end.min(start + CHUNK as u64))? {
+            if comparison.cached.metadata()?.modified()? != initial.modified()? {
+                return Err(ErrorKind::ResourceBusy.into());
+            }
             if Instant::now() > deadline {
                 return Err(io::Error::other(format!("{STALE}, in the MiB from offset {start}")));
             }
@@ -77,8 +82,8 @@ impl Comparison {
         let cache = read(&self.cached, from_cache, range.start, length);
         match (disk, cache) {
             (Ok(disk), Ok(cache)) => Ok(disk != cache),
-            // The device needs a coarser alignment.
-            (Err(Errno::INVAL), _) => Ok(false),
+            // The device needs a coarser alignment, or the file system has no direct reads.
+            (Err(Errno::INVAL | Errno::OPNOTSUPP), _) => Ok(false),
             (Err(error), _) | (_, Err(error)) if error == Errno::NOMEM => Err(error.into()),
             // One unreadable page must not hide a stale one.
             _ if length > PAGE => self.has_stale_page(range),

@@ -5,14 +5,16 @@ use std::io::{PipeReader, pipe};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
+use std::time::SystemTime;
 
 use bytes::Bytes;
-use warren_store::{LogStore, Options, open};
+use warren_store::{LogStore, Options, StoreError, open};
 
 use crate::damage::{position, small};
 use crate::mounts::{mount, skip, unshared};
 use crate::segments::{append, copy, files, large};
-use crate::{Q, indices, start};
+use crate::{Q, eventually, indices, start};
 
 /// A data directory whose second entry is only in the page cache.
 struct Unwritten {
@@ -80,5 +82,25 @@ fn a_start_is_refused_while_an_unwritten_page_cannot_be_evicted() {
         assert!(error.contains(unwritten.file.to_str().unwrap()) && error.contains("restart the machine"), "{error}");
         drop(pin);
         assert_eq!(indices(&*start(&unwritten.data)), [1], "{}", unwritten.file.display());
+    });
+}
+
+/// A running node's writes also make the two reads of its log differ. Here a pinned page causes the difference.
+#[test]
+fn a_log_that_is_being_written_is_reported_as_in_use() {
+    with_unwritten_entries(|unwritten, _pin| {
+        // Segments are only read while the directory is locked.
+        if !unwritten.file.starts_with(unwritten.data.join("db")) {
+            return;
+        }
+        let data = unwritten.data.clone();
+        let opening = thread::spawn(move || open(data, &Options::new("a")).map(drop));
+        let log = File::options().write(true).open(&unwritten.file).unwrap();
+        eventually("the end of the start", || {
+            log.set_modified(SystemTime::now()).unwrap();
+            opening.is_finished()
+        });
+        let error = opening.join().unwrap().unwrap_err();
+        assert!(matches!(error, StoreError::Locked { .. }), "{error}");
     });
 }
