@@ -9,6 +9,7 @@ use std::thread;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use rustix::fs::OFlags;
 use warren_store::{LogStore, Options, StoreError, open};
 
 use crate::damage::{position, small};
@@ -31,6 +32,18 @@ impl Unwritten {
         let mut offset = self.offset;
         assert_eq!(rustix::fs::sendfile(writer, File::open(&self.file).unwrap(), Some(&mut offset), 1), Ok(1));
         reader
+    }
+
+    /// Whether this process has opened the file for direct reads, which a start does after its first eviction.
+    fn is_being_verified(&self) -> bool {
+        let flags = |descriptor: &Path| {
+            let info = fs::read_to_string(Path::new("/proc/self/fdinfo").join(descriptor.file_name()?)).ok()?;
+            let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
+            Some(OFlags::from_bits_retain(u32::from_str_radix(octal.trim(), 8).unwrap()))
+        };
+        let mut descriptors = files(Path::new("/proc/self/fd"));
+        descriptors.retain(|descriptor| fs::read_link(descriptor).is_ok_and(|file| file == self.file));
+        descriptors.iter().filter_map(|descriptor| flags(descriptor)).any(|flags| flags.contains(OFlags::DIRECT))
     }
 }
 
@@ -71,6 +84,17 @@ fn a_start_recovers_from_the_disk_and_not_from_the_page_cache() {
     with_unwritten_entries(|unwritten, pin| {
         drop(pin);
         assert_eq!(indices(&*start(&unwritten.data)), [1], "{}", unwritten.file.display());
+    });
+}
+
+#[test]
+fn a_start_evicts_an_unwritten_page_once_it_is_released() {
+    with_unwritten_entries(|unwritten, pin| {
+        let data = unwritten.data.clone();
+        let starting = thread::spawn(move || indices(&*start(&data)));
+        eventually("the first eviction", || unwritten.is_being_verified() || starting.is_finished());
+        drop(pin);
+        assert_eq!(starting.join().unwrap(), [1], "{}", unwritten.file.display());
     });
 }
 
