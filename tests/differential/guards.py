@@ -224,7 +224,7 @@ def may_requeue(deliveries: list[Delivery], state: State) -> bool:
             continue
         positions = queue.returned + [delivery.position for delivery in own]
         # Avoids "a requeued message keeps its position": RabbitMQ's quorum queues redeliver in the order of the returns.
-        if queue.kind == "quorum" and positions != sorted(positions):
+        if queue.kind == "quorum" and not queue.is_ascending(positions):
             return False
         # Avoids "without a delivery limit, a quorum queue moves a message to the back after 20 returns": RabbitMQ does so at once.
         if queue.kind == "quorum" and queue.ready and -1 in state.values(queue, "delivery-limit"):

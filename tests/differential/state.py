@@ -40,6 +40,14 @@ class Queue:
     positions: dict[tuple[str, str], int] = dataclasses.field(default_factory=dict)
     # The positions of the requeued messages that may still be ready.
     returned: list[int] = dataclasses.field(default_factory=list)
+    # By position: the number of the step that first delivered the message, and the stream of that observation.
+    origins: dict[int, tuple[int, str]] = dataclasses.field(default_factory=dict)
+
+    def is_ascending(self, positions: list[int]) -> bool:
+        """Whether these messages are certainly in the queue's order. The order between the streams of one step is unknown."""
+        # A held message can be from an earlier queue of the same name.
+        origins = {self.origins[position] for position in positions if position in self.origins}
+        return positions == sorted(positions) and len(origins) == len({step for step, _ in origins})
 
 
 @dataclasses.dataclass
@@ -84,6 +92,7 @@ class State:
         self.transactions: dict[str, bool] = {}
         self.largest_body = BODY_SIZE
         self.period = 0
+        self.steps = 0
 
     def policy_of(self, queue: Queue, route: str) -> Table:
         """The definition of the policy that applies by RabbitMQ's rules."""
@@ -139,6 +148,7 @@ class State:
 
     def advance(self, step: Step, seen: Observations) -> None:
         """Applies a step that has run, and its observations."""
+        self.steps += 1
         self.clients |= {step.client, connection_of(step.client)}
         closed = [stream.split()[1] for stream in seen if stream.startswith("closed ")]
         if not any(belongs_to(step.client, client) for client in closed):
@@ -225,6 +235,7 @@ class State:
         if queue := self.queues.get(queue_name):
             # A dead letter that comes back to its queue has another position.
             position = queue.positions.setdefault(identity(event), len(queue.positions))
+            queue.origins.setdefault(position, (self.steps, source))
             queue.returned = [other for other in queue.returned if other > position]
         if not no_ack:
             self.held.append(Delivery(source, number, client, queue_name, position, self.period))

@@ -79,6 +79,20 @@ class Guards(unittest.TestCase):
             state.advance(guards.admit(requeue(pick=1), state), {"queue q0": [{"ready": 1}]})
             self.assertEqual(guards.admit(requeue(pick=0), state).arguments["outcome"], outcome)
 
+    def test_the_order_of_messages_that_one_step_gave_to_two_consumers_is_unknown(self):
+        for is_one_step, may_both_return in ((True, False), (False, True)):
+            state = State()
+            state.advance(declare("q0", "quorum"), {})
+            for client in ("a1", "b1"):
+                state.advance(Step("consume", client, {"queue": "q0", "tag": client, "prefetch": 1}), {})
+            first = {"consumer a1": [{"body": "one"}]}
+            second = {"consumer b1": [{"body": "another"}]}
+            for seen in [first | second] if is_one_step else [first, second]:
+                state.advance(publish("q0", len(seen)), seen)
+            self.assertTrue(guards.may_close("a1", state))
+            state.advance(Step("close", "a1", {}), {"closed a1": [], "queue q0": [{"ready": 1}]})
+            self.assertEqual(guards.may_close("b1", state), may_both_return)
+
 
 class Comparison(unittest.TestCase):
     def signatures(self, reference, subject, **options):
