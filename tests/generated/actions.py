@@ -214,9 +214,11 @@ class Operator:
     def drained(self, step: Step) -> Iterator[None]:
         (name,) = step.nodes
         with self.recorded(step):
+            # Another node may not have applied the last handover yet.
+            node = self.inspector.any_node()
             # The command fails if a queue has no replica elsewhere.
-            result = self.command("node", "drain", name, "--timeout", "10s", statuses=(0, 1))
-            rows = document(self.command("queues"), [])
+            result = self.command("node", "drain", name, "--timeout", "10s", statuses=(0, 1), node=node)
+            rows = document(self.command("queues", node=node), [])
             led = [row["name"] for row in rows for part in row.get("partitions") or [row]
                    if part["leader"] == name and part["mirrors"] and row["name"] in self.truth.redundant]
             if result.returncode == 0 and led:

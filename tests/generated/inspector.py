@@ -65,9 +65,9 @@ class Inspector:
         nodes = self.live_nodes()
         return nodes[self.turn % len(nodes)]
 
-    def command(self, *arguments: str, statuses: tuple[int, ...] = (0,)) -> subprocess.CompletedProcess:
+    def command(self, *arguments: str, statuses: tuple[int, ...] = (0,), node: Node | None = None) -> subprocess.CompletedProcess:
         """Runs a command, and checks its exit status. During a fault, a command may also fail."""
-        result = self.any_node().attempt(*arguments, "--json")
+        result = (node or self.any_node()).attempt(*arguments, "--json")
         if result.returncode not in (*statuses, *((1, UNAVAILABLE) if self.truth.down else ())):
             text = f"warren {' '.join(arguments)} exited with {result.returncode}: {result.stdout[:500]} {result.stderr[:500]}"
             self.violations.append(Violation("exit status", text))
