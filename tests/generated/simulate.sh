@@ -7,6 +7,8 @@ if [[ $(uname -m) != x86_64 ]] || ! unshare --map-root-user --pid --fork --mount
     echo "SKIPPED: node-simulation: it needs x86-64 and user namespaces"
     exit
 fi
+# Each run has its own network. The ports affect its schedule, so a replay must get the same ones as `make soak`.
+unset WARREN_PORT_RANGE
 SIMULATOR=$(tests/virtual-time/build.sh)
 export SIMULATOR
 if (($# == 0)); then
