@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 import unittest
 
-from tests.edges.support import INTEGERS, U64_MAX, ClosingServer, check_idle, edges, may_discard
+from tests.edges.support import IDLE_CORES, INTEGERS, LINK_CORES, U64_MAX, ClosingServer, check_idle, edges, may_discard
 from tests.support.cluster import LONG_LEASE, WARREN, Cluster, eventually, response_to
 
 # JSON also has fractions, and numbers beyond all integer types.
@@ -44,6 +44,9 @@ class Links(unittest.TestCase):
         with self.node.channel() as channel:
             eventually(f"forwarded to {queue}", lambda: channel.basic_get(queue, auto_ack=True)[0])
 
+    def check_idle_with(self, links_path: str) -> None:
+        check_idle(self.cluster, IDLE_CORES + LINK_CORES * len(self.node.get(links_path)))
+
     def test_shovels(self) -> None:
         def shovel(name: str, uri: str) -> dict:
             return {"src-uri": uri, "src-queue": f"{name}.in", "dest-uri": "amqp://", "dest-queue": name}
@@ -58,8 +61,7 @@ class Links(unittest.TestCase):
             self.assertIsNone(self.put("shovel", f"{name}.down", shovel(name, self.down.uri) | {key: number}))
             if not may_discard(key, number):
                 self.await_message(name)
-        self.node.get("/api/shovels")
-        check_idle(self.cluster)
+        self.check_idle_with("/api/shovels")
         self.down.check_paced(links=len(tried))
 
     def test_upstreams(self) -> None:
@@ -85,8 +87,7 @@ class Links(unittest.TestCase):
                     return downstream.basic_get(name, auto_ack=True)[0] is not None
 
                 eventually(f"forwarded to {name}", is_forwarded)
-        self.node.get("/api/federation-links")
-        check_idle(self.cluster)
+        self.check_idle_with("/api/federation-links")
         self.down.check_paced(links=len(tried))
 
     def test_numbers_in_sets_and_policies_are_checked_too(self) -> None:
