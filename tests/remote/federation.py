@@ -79,34 +79,48 @@ def rebinding(a: Cluster, b: Cluster) -> None:
     """A link that rebinds its queue loses no message, even if another node has left a rebinding incomplete."""
     # A link that is binding also has a transient queue as its lock.
     (own,) = [it["name"] for it in b.nodes[0].get("/api/queues") if it["name"].startswith("federation: ") and it["durable"]]
-    publisher = Publisher(b.nodes[:1], "p", 2000, EXCHANGE, "all")
+    # The link binds in alphabetical order, so a gap in its bindings would be longest for the last key.
+    keys = [*(f"filler.{number}" for number in range(20)), "last"]
+    publisher = Publisher(b.nodes[:1], "p", 2000, EXCHANGE, keys[-1])
 
-    def bind(queue: str, *keys: str) -> None:
-        """Adds bindings, which restarts the link, and waits until they route messages."""
-        with a.nodes[0].channel() as channel:
-            channel.queue_declare(queue, durable=True)
-            for key in keys:
-                channel.queue_bind(queue, EXCHANGE, key)
+    def upstream_bindings() -> set[tuple[str, str]]:
+        return {(it["destination"], it["routing_key"]) for it in b.nodes[0].get("/api/bindings")}
 
-        def arrives() -> bool:
-            b.nodes[1].publish(EXCHANGE, keys[-1], [b"-"], PERSISTENT)
-            return queue_length(a, queue) > 0
+    def await_link(what: str, is_done) -> None:
+        """Waits for as long as the link changes bindings. Each change is a commit, which is slow on a busy machine, and the link
+        starts over if its node loses the lease."""
+        while not is_done():
+            before = upstream_bindings()
+            eventually(what, lambda: is_done() or upstream_bindings() != before)
 
-        eventually("bound", arrives)
+    def restart_link() -> bool:
+        """Fails while the link is moving to another node."""
+        rows = [it for it in a.nodes[0].get("/api/federation-links") if it["name"] == EXCHANGE]
+        return any(a.nodes[0].status("DELETE", f"/api/federation-links/vhost/%2F/{it['id']}/{it['node']}/restart") == 204 for it in rows)
 
-    # Many bindings lengthen each rebinding.
-    bind("many", *(f"many.{number}" for number in range(100)))
-    bind("all", "all")
+    def is_rebound() -> bool:
+        return all(it["name"] != f"{own} T" for it in b.nodes[0].get("/api/exchanges"))
+
+    def is_routed() -> bool:
+        b.nodes[1].publish(EXCHANGE, keys[-1], [b"-"], PERSISTENT)
+        return queue_length(a, "all") > 0
+
+    with a.nodes[0].channel() as channel:
+        channel.queue_declare("all", durable=True)
+        for key in keys:
+            channel.queue_bind("all", EXCHANGE, key)
+    await_link("bound", is_routed)
     publisher.start()
-    for number in range(4):
+    for _ in range(4):
         with b.nodes[1].channel() as channel:
-            # One of these exchanges is in use, and the declaration does not change it.
-            for between in "AT":
-                channel.exchange_declare(f"{own} {between}", "fanout", durable=True, internal=True, auto_delete=True)
-        bind(f"another {number}", f"another {number}")
+            # An incomplete rebinding leaves this exchange behind, and a complete one deletes it.
+            channel.exchange_declare(f"{own} T", "fanout", durable=True, internal=True, auto_delete=True)
+        eventually("restarted", restart_link)
+        await_link("rebound", is_rebound)
     publisher.over.set()
     publisher.join()
     missing = {f"p {number}".encode() for number in publisher.confirmed}
+    assert missing, "no message was confirmed during the rebindings"
     with a.nodes[0].channel() as channel:
         for method, _, body in channel.consume("all", auto_ack=True, inactivity_timeout=TIMEOUT):
             missing.discard(body)
