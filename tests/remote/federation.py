@@ -8,7 +8,7 @@ import time
 
 import pika
 from tests.remote.sites import Publisher
-from tests.support.cluster import TIMEOUT, Cluster, eventually
+from tests.support.cluster import LONG_LEASE, TIMEOUT, Cluster, eventually
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2, headers={"kept": True}, message_id="m")
 
@@ -87,8 +87,7 @@ def rebinding(a: Cluster, b: Cluster) -> None:
         return {(it["destination"], it["routing_key"]) for it in b.nodes[0].get("/api/bindings")}
 
     def await_link(what: str, is_done) -> None:
-        """Waits for as long as the link changes bindings. Each change is a commit, which is slow on a busy machine, and the link
-        starts over if its node loses the lease."""
+        """Waits for as long as the link changes bindings. Each change is a commit, which is slow on a busy machine."""
         while not is_done():
             before = upstream_bindings()
             eventually(what, lambda: is_done() or upstream_bindings() != before)
@@ -181,7 +180,8 @@ def removed_upstream(a: Cluster, b: Cluster) -> None:
 
 
 def main() -> None:
-    with Cluster() as a, Cluster() as b:
+    # A node that loses its lease restarts its links, which may repeat messages.
+    with Cluster(LONG_LEASE) as a, Cluster(LONG_LEASE) as b:
         exchanges(a, b)
         rebinding(a, b)
         queues(a, b)
