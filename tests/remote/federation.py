@@ -112,8 +112,9 @@ def rebinding(a: Cluster, b: Cluster) -> None:
     publisher.start()
     for _ in range(4):
         with b.nodes[1].channel() as channel:
-            # An incomplete rebinding leaves this exchange behind, and a complete one deletes it.
-            channel.exchange_declare(f"{own} T", "fanout", durable=True, internal=True, auto_delete=True)
+            # A is in use, and the declaration does not change it. An incomplete rebinding leaves T behind; a complete one deletes it.
+            for inlet in "AT":
+                channel.exchange_declare(f"{own} {inlet}", "fanout", durable=True, internal=True, auto_delete=True)
         eventually("restarted", restart_link)
         await_link("rebound", is_rebound)
     publisher.over.set()

@@ -265,6 +265,7 @@ def drained_site(a: Cluster, b: Cluster) -> None:
     node.publish("", "jobs.expiring", [b"deferred"], PERSISTENT, confirm=True)
     eventually("deferred", lambda: node.get("/api/queues/%2F/jobs.expiring")["messages_deferred"] == 1)
     a.nodes[1].warren("site", "drain")
+    eventually("handed over", lambda: node.get(f"/api/queues/%2F/{QUEUE}")["messages"] == 0, 60)
 
     def has_only_the_dead_letter() -> bool:
         """The queue's own count reaches 0 earlier, because it omits acknowledgements that are not committed yet."""
@@ -272,7 +273,7 @@ def drained_site(a: Cluster, b: Cluster) -> None:
         assert view["state"] == "draining", view
         return view["shared"] == 1
 
-    eventually("handed over", has_only_the_dead_letter)
+    eventually("committed", has_only_the_dead_letter)
     fail_over_while_draining(a, "jobs.expiring")
     node.put("/api/queues/%2F/jobs.expiring", None, "DELETE")
     eventually("drained", lambda: a.nodes[2].get("/api/sites")["state"] == "drained", 60)
