@@ -17,7 +17,7 @@ INTEGERS = (-1, 0, 1, 255, 256, 2**16 - 1, 2**16, 2**31 - 1, 2**31, 2**32 - 1, 2
 IDLE_CORES = 0.1
 # The same for a node whose timers are as short as they can be. It renews its lease dozens of times per second.
 SHORT_TIMER_CORES = 0.25
-# The allowance for each idle link, which polls, checks its bindings or reconnects. It is about three times what a link uses.
+# The allowance for each idle link, which polls, checks its bindings or reconnects. It is about twice what a link uses.
 LINK_CORES = 0.003
 IDLE_SECONDS = 2.0
 MAX_ATTEMPTS_PER_SECOND = 4
