@@ -9,13 +9,15 @@ use std::thread;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use rustix::fs::OFlags;
+use rustix::fs::{Mode, OFlags};
 use warren_store::{LogStore, Options, StoreError, open};
 
 use crate::damage::{position, small};
 use crate::mounts::{mount, skip, unshared};
 use crate::segments::{append, copy, files, large};
 use crate::{Q, eventually, indices, start};
+
+const PAGE: usize = 4096;
 
 /// A data directory whose second entry is only in the page cache.
 struct Unwritten {
@@ -34,6 +36,18 @@ impl Unwritten {
         reader
     }
 
+    /// The entry's first byte, read past the page cache.
+    fn first_byte_on_disk(&self) -> u8 {
+        #[repr(align(4096))]
+        struct Aligned([u8; PAGE]);
+
+        let direct = File::from(rustix::fs::open(&self.file, OFlags::DIRECT, Mode::empty()).unwrap());
+        let within = self.offset as usize % PAGE;
+        let mut page = Aligned([0; PAGE]);
+        let length = direct.read_at(&mut page.0, self.offset - within as u64).unwrap();
+        page.0[..length][within]
+    }
+
     /// Whether this process has opened the file for direct reads, which a start does after its first eviction.
     fn is_being_verified(&self) -> bool {
         let flags = |descriptor: &Path| {
@@ -50,7 +64,8 @@ impl Unwritten {
 /// Runs the check for an entry in the write-ahead log, and for one in a segment. The check receives a pin of the page.
 fn with_unwritten_entries(check: fn(&Unwritten, PipeReader)) {
     unshared(&["--mount"], |directory| {
-        let [image, disk, sources] = ["image", "disk", "source"].map(|name| directory.join(name));
+        let [image, disk, sources, snapshots] =
+            ["image", "disk", "source", "snapshot"].map(|name| directory.join(name));
         fs::create_dir(&disk).unwrap();
         File::create(&image).unwrap().set_len(32 << 20).unwrap();
         let made = Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).status();
@@ -59,12 +74,15 @@ fn with_unwritten_entries(check: fn(&Unwritten, PipeReader)) {
         }
         for (part, entry, index) in [("db", small as fn(u64) -> Bytes, 0x7777), ("segments", large, 0x7878)] {
             let source = sources.join(part);
+            let snapshot = snapshots.join(part);
             let data = disk.join(part);
             let store = start(&source);
             store.commit(&append(Q, 1, entry(1))).unwrap();
-            copy(&source, &data, "db");
+            copy(&source, &snapshot, "db");
             store.commit(&append(Q, 2, entry(index))).unwrap();
-            copy(&source, &data, part);
+            copy(&source, &snapshot, part);
+            // The copy of a running store may be repeated, which would leave the entry in freed blocks of the image too.
+            crate::directory::copy(&snapshot, &data);
             rustix::fs::syncfs(File::open(&disk).unwrap()).unwrap();
 
             let find = |file: &Path| Some(position(&fs::read(file).unwrap(), &entry(index)[..64])? as u64);
@@ -73,6 +91,7 @@ fn with_unwritten_entries(check: fn(&Unwritten, PipeReader)) {
             let unwritten = Unwritten { data, file, offset };
             let pin = unwritten.pin();
             File::options().write(true).open(&image).unwrap().write_all_at(&[0; 64], find(&image).unwrap()).unwrap();
+            assert_eq!(unwritten.first_byte_on_disk(), 0, "the disk lacks the entry in {part}");
             assert_eq!(find(&unwritten.file), Some(offset), "the cache still has the entry in {part}");
             check(&unwritten, pin);
         }
