@@ -39,6 +39,9 @@ def admit(step: Step, state: State) -> Step | None:
         case "queue.delete" if step.arguments.get("if_empty") or step.arguments.get("if_unused"):
             # A quorum queue refuses these conditions by closing the connection.
             is_allowed = may_close(connection_of(step.client), state)
+        case "queue.purge" if (queue := state.queues.get(step.arguments["queue"])) and queue.kind == "stream":
+            # A stream refuses this by closing the connection.
+            is_allowed = may_close(connection_of(step.client), state)
         case "queue.declare":
             # Race: a message of a deleted queue that is settled after the name was declared again.
             name = step.arguments["queue"]
@@ -244,6 +247,9 @@ def may_requeue(deliveries: list[Delivery], state: State) -> bool:
 
 def may_close(closing: str, state: State) -> bool:
     """Whether the end of a channel or connection has a defined outcome."""
+    # Avoids `order/queue_deleted_before_the_commit`: the queue of an MQTT subscription ends with its connection.
+    if closing == "mqtt" and any(state.transactions.values()):
+        return False
     held = [delivery for delivery in state.held if belongs_to(delivery.client, closing)]
     consumers = [consumer for consumer in state.consumers.values() if belongs_to(consumer.client, closing)]
     if any(is_about_to_take_over(consumer, state) or may_outlive_its_channel(consumer, state) for consumer in consumers):

@@ -93,6 +93,25 @@ class Guards(unittest.TestCase):
             state.advance(Step("close", "a1", {}), {"closed a1": [], "queue q0": [{"ready": 1}]})
             self.assertEqual(guards.may_close("b1", state), may_both_return)
 
+    def test_the_purge_of_a_stream_counts_as_the_end_of_its_connection(self):
+        state = State()
+        state.advance(declare("q0", "quorum"), {})
+        state.advance(declare("s0", "stream"), {})
+        # RabbitMQ returns the messages of two gets in any order.
+        for body in ("first", "second"):
+            state.advance(get("q0"), {"get q0": [{"body": body}]})
+        for client, queue, is_admitted in (("a0", "s0", False), ("a0", "q0", True), ("b0", "s0", True)):
+            purge = Step("queue.purge", client, {"queue": queue})
+            self.assertEqual(guards.admit(purge, state) is not None, is_admitted, purge)
+
+    def test_a_subscription_outlasts_the_uncommitted_publishes(self):
+        state = State()
+        state.advance(Step("consume", "mqtt", {"filter": "#", "tag": "c", "prefetch": 0}), {})
+        state.advance(Step("tx.select", "a1", {}), {})
+        for step, may_close in ((publish("q0", 1), False), (Step("tx.commit", "a1", {}), True)):
+            state.advance(step, {})
+            self.assertEqual(guards.admit(Step("close", "mqtt", {}), state) is not None, may_close, step)
+
 
 class Comparison(unittest.TestCase):
     def signatures(self, reference, subject, **options):
