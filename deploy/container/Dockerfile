@@ -76,6 +76,8 @@ COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/enabled_plugins /etc/
 COPY --chown=999:999 --chmod=644 deploy/container/rabbitmq/10-defaults.conf /etc/rabbitmq/conf.d/
 COPY --chmod=755 deploy/container/rabbitmq/docker-entrypoint.sh /usr/local/bin/
 COPY --from=program /usr /usr
+# The program may have been built elsewhere, for example with a newer glibc.
+RUN warren --version | grep '^warren ' || { echo "the program is not Warren, or does not run on this Debian release" >&2; exit 1; }
 ENV PATH=/opt/rabbitmq/sbin:$PATH \
     RABBITMQ_HOME=/opt/rabbitmq \
     HOME=/var/lib/rabbitmq \
@@ -88,6 +90,7 @@ CMD ["rabbitmq-server"]
 # The last stage is the default target.
 FROM base AS warren
 COPY --from=program /usr /usr
+RUN warren --version | grep '^warren ' || { echo "the program is not Warren, or does not run on this Debian release" >&2; exit 1; }
 # The UID is fixed because Kubernetes manifests and volume ownership refer to it.
 # A volume or tmpfs on either directory inherits mode 1777, so that any UID works. The node closes its data to other users.
 RUN useradd --uid 5672 --user-group --home-dir /var/lib/warren --shell /usr/sbin/nologin warren \

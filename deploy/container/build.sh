@@ -12,8 +12,8 @@ fail() {
 unpack() {
     mkdir -p "$2/usr"
     case $1 in
-    *.deb) dpkg-deb --extract "$1" "$2" ;;
-    *.tar.gz) tar --extract --gzip --file "$1" --strip-components 1 --directory "$2/usr" ;;
+    *.deb) dpkg-deb --extract "$1" "$2" || fail "$1 is not an intact Debian package" ;;
+    *.tar.gz) tar --extract --gzip --file "$1" --strip-components 1 --directory "$2/usr" || fail "$1 is not an intact archive" ;;
     *)
         [[ $(head -c 4 "$1" | tr -d '\0') == $'\x7fELF' ]] || fail "$1 is not a .deb file, a .tar.gz file or a Linux program"
         install -D "$1" "$2/usr/bin/warren"
@@ -29,6 +29,7 @@ unpack() {
 tag=${2:-latest}
 root=$(realpath "$(dirname "$0")/../..")
 engine=${ENGINE:-$(command -v docker || command -v podman)} || fail "neither docker nor podman is installed; ENGINE selects another command"
+command -v "$engine" >/dev/null || fail "ENGINE=$engine is not a command"
 
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT

@@ -1,9 +1,25 @@
 """Warren's own image, with the Compose file and the manifest in deploy."""
 
+import shutil
+import subprocess
+
 import pika
 from tests.drop_in.engine.containers import eventually
+from tests.drop_in.engine.images import Builder, Image
 from tests.drop_in.engine.kubernetes import NAMESPACE
-from tests.drop_in.support import PORTS, RABBITMQ, REPOSITORY, TLS_PORTS, Case, connect, publish, receive, warren_only
+from tests.drop_in.support import (
+    PORTS,
+    RABBITMQ,
+    REPOSITORY,
+    TLS_PORTS,
+    WORK,
+    Case,
+    builder,
+    connect,
+    publish,
+    receive,
+    warren_only,
+)
 
 SECRET = """
 ---
@@ -19,6 +35,34 @@ class Images(Case):
         for image in ("warren", RABBITMQ):
             check = self.start(image, entrypoint=["test", "-s", "/etc/ssl/certs/ca-certificates.crt"])
             self.assertEqual(check.wait(), 0, image)
+
+    def test_no_image_is_built_from_a_program_that_does_not_run_or_is_not_warren(self):
+        with open(WORK / "program/usr/bin/warren", "rb") as whole:
+            truncated = whole.read(100_000)
+        with open(shutil.which("true"), "rb") as whole:
+            other = whole.read()
+        for name, content in (("truncated", truncated), ("other", other)):
+            program = self.network.directory / name / "usr/bin/warren"
+            program.parent.mkdir(parents=True)
+            program.write_bytes(content)
+            program.chmod(0o755)
+            images = builder().images | {"program": Image((program.parents[2],))}
+            del images["warren"]
+            wrong = Builder(images, builder().cache, builder().scratch)
+            for target in ("warren", "rabbitmq"):
+                with self.assertRaisesRegex(AssertionError, "(?m)^the program is not Warren"):
+                    wrong.build(REPOSITORY / "deploy/container/Dockerfile", REPOSITORY, target)
+
+    def test_the_build_script_names_the_wrong_input(self):
+        for name, engine, message in (("cut.tar.gz", "true", "cut.tar.gz is not an intact archive"),
+                                      ("cut.deb", "true", "cut.deb is not an intact Debian package"),
+                                      ("cut.deb", "nonesuch", "ENGINE=nonesuch is not a command")):
+            file = self.network.directory / name
+            file.write_text("damaged")
+            done = subprocess.run(["env", f"ENGINE={engine}", REPOSITORY / "deploy/container/build.sh", file],
+                                  capture_output=True, text=True, check=False)
+            self.assertEqual(done.returncode, 2, done.stderr)
+            self.assertIn(message, done.stderr)
 
     def test_the_default_image_keeps_its_secure_defaults(self):
         node = self.start("warren", read_only=True, capabilities=(), environment={"RABBITMQ_DEFAULT_PASS": "not-read"})
