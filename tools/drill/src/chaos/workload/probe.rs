@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_amqp::{Method, PropertiesBuilder, ShortStr, basic, confirm, queue};
-use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, Event, Uri};
+use warren_amqp_client::{CHANNEL, Client as Connection, ClientError, ConnectOptions, Event, Uri};
 
 use super::amqp::{next_delivery, next_event};
 use super::flow::OPTIONS;
@@ -23,11 +23,13 @@ pub(in crate::chaos) struct Probed {
 }
 
 /// Publishes to [`PROBE`] and to a new queue until their median confirm times are below `limit`, and consumes from both.
-/// `timeout` defaults to that of one request.
+/// `timeout` defaults to that of one request. Any request may use all of it: on starved nodes, one declaration can take longer than
+/// the default.
 pub(in crate::chaos) async fn probe(uri: Uri, limit: Duration, timeout: Option<Duration>) -> Result<Probed, String> {
     let timeout = timeout.unwrap_or(OPTIONS.timeout);
+    let options = ConnectOptions { timeout, ..OPTIONS };
     let mut stage = "connect".to_owned();
-    let result = tokio::time::timeout(timeout, work(&uri, limit, &mut stage)).await;
+    let result = tokio::time::timeout(timeout, work(&uri, &options, limit, &mut stage)).await;
     match result {
         Ok(Ok(probed)) => Ok(probed),
         Ok(Err(error)) => Err(format!("{stage}: {error}")),
@@ -35,8 +37,8 @@ pub(in crate::chaos) async fn probe(uri: Uri, limit: Duration, timeout: Option<D
     }
 }
 
-async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<Probed, ClientError> {
-    let mut connection = Connection::connect(uri, &OPTIONS).await?;
+async fn work(uri: &Uri, options: &ConnectOptions, limit: Duration, stage: &mut String) -> Result<Probed, ClientError> {
+    let mut connection = Connection::connect(uri, options).await?;
     connection.call(CHANNEL, &confirm::Select::default()).await?;
     let new = format!("{PROBE}-{:08x}", rand::random::<u32>());
     let mut median = Duration::ZERO;
@@ -48,7 +50,7 @@ async fn work(uri: &Uri, limit: Duration, stage: &mut String) -> Result<Probed, 
         median = median.max(await_fast_confirms(&mut connection, &queue, limit).await?);
         // The message returns to its queue, so the other probes find one too.
         *stage = format!("consume from {name}");
-        let mut consumer = Connection::connect(uri, &OPTIONS).await?;
+        let mut consumer = Connection::connect(uri, options).await?;
         consumer.call(CHANNEL, &basic::Qos { prefetch_count: 1, ..Default::default() }).await?;
         consumer.call(CHANNEL, &basic::Consume { queue, ..Default::default() }).await?;
         next_delivery(&mut consumer).await?;
@@ -90,5 +92,24 @@ async fn await_fast_confirms(
             }
             times.clear();
         }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_request_may_take_the_whole_timeout() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let uri: Uri = format!("amqp://{address}").parse().unwrap();
+        let timeout = 9 * OPTIONS.timeout;
+        let begin = tokio::time::Instant::now();
+        assert!(probe(uri, Duration::MAX, Some(timeout)).await.is_err());
+        assert!(begin.elapsed() >= timeout, "the probe gave up after {:?}", begin.elapsed());
     }
 }
