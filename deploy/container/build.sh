@@ -12,8 +12,8 @@ fail() {
 unpack() {
     mkdir -p "$2/usr"
     case $1 in
-    *.deb) dpkg-deb --extract "$1" "$2" || fail "$1 is not an intact Debian package" ;;
-    *.tar.gz) tar --extract --gzip --file "$1" --strip-components 1 --directory "$2/usr" || fail "$1 is not an intact archive" ;;
+    *.deb) dpkg-deb --extract "$1" "$2" || fail "could not unpack the package $1" ;;
+    *.tar.gz) tar --extract --gzip --file "$1" --strip-components 1 --directory "$2/usr" || fail "could not unpack the archive $1" ;;
     *)
         [[ $(head -c 4 "$1" | tr -d '\0') == $'\x7fELF' ]] || fail "$1 is not a .deb file, a .tar.gz file or a Linux program"
         install -D "$1" "$2/usr/bin/warren"

@@ -47,22 +47,21 @@ class Images(Case):
             program.write_bytes(content)
             program.chmod(0o755)
             images = builder().images | {"program": Image((program.parents[2],))}
-            del images["warren"]
             wrong = Builder(images, builder().cache, builder().scratch)
             for target in ("warren", "rabbitmq"):
                 with self.assertRaisesRegex(AssertionError, "(?m)^the program is not Warren"):
                     wrong.build(REPOSITORY / "deploy/container/Dockerfile", REPOSITORY, target)
 
     def test_the_build_script_names_the_wrong_input(self):
-        for name, engine, message in (("cut.tar.gz", "true", "cut.tar.gz is not an intact archive"),
-                                      ("cut.deb", "true", "cut.deb is not an intact Debian package"),
+        for name, engine, message in (("cut.tar.gz", "true", "could not unpack the archive {file}"),
+                                      ("cut.deb", "true", "could not unpack the package {file}"),
                                       ("cut.deb", "nonesuch", "ENGINE=nonesuch is not a command")):
             file = self.network.directory / name
             file.write_text("damaged")
             done = subprocess.run(["env", f"ENGINE={engine}", REPOSITORY / "deploy/container/build.sh", file],
                                   capture_output=True, text=True, check=False)
             self.assertEqual(done.returncode, 2, done.stderr)
-            self.assertIn(message, done.stderr)
+            self.assertIn(message.format(file=file.resolve()), done.stderr)
 
     def test_the_default_image_keeps_its_secure_defaults(self):
         node = self.start("warren", read_only=True, capabilities=(), environment={"RABBITMQ_DEFAULT_PASS": "not-read"})
